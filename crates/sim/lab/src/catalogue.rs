@@ -122,7 +122,7 @@ pub fn find(id: &str) -> Option<&'static KnownBug> {
     all().find(|bug| bug.id == id)
 }
 
-const fn medium(
+const fn medium_tier_bug(
     id: &'static str,
     oracles: &'static str,
     description: &'static str,

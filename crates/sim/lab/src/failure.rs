@@ -109,7 +109,7 @@ mod tests {
     use crate::Swarm;
 
     #[test]
-    fn footer_has_replay_command() {
+    fn report_ends_with_replay_command() {
         let mut failure = FailureReport {
             seed: Some((Profile::Disk, 17)),
             commit: Some("abc123".into()),
@@ -118,9 +118,9 @@ mod tests {
             path: None,
             violation: Violation { oracle: "fake", message: "n2 forgot".into(), nodes: vec![2] },
         };
-        let footer = failure.to_string();
-        assert!(footer.starts_with("fake: n2 forgot\n"), "{footer}");
-        assert!(footer.ends_with("replay:  synod lab replay 17 --profile disk\n"), "{footer}");
+        let report = failure.to_string();
+        assert!(report.starts_with("fake: n2 forgot\n"), "{report}");
+        assert!(report.ends_with("replay:  synod lab replay 17 --profile disk\n"), "{report}");
         failure.path = Some("seeds/a.json".into());
         assert_eq!(failure.replay_command().as_deref(), Some("synod lab replay seeds/a.json"));
     }

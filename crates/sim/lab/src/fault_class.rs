@@ -17,7 +17,7 @@ pub enum FaultClass {
     /// Messages that arrive twice, or again seconds later.
     Duplicate,
     /// Members and clients that break the protocol on purpose.
-    Lies,
+    Byzantine,
     /// Single directions of links that are cut, clogged or slow.
     Links,
     /// Messages that are lost or garbled.
@@ -31,7 +31,7 @@ pub enum FaultClass {
     /// Members that are not scheduled for a while.
     Pause,
     /// Corruption of durable data: bit rot, and lost or misdirected writes.
-    Rot,
+    Corruption,
 }
 
 impl FaultClass {
@@ -47,8 +47,8 @@ impl FaultClass {
         Self::Operator,
         Self::Partition,
         Self::Pause,
-        Self::Rot,
-        Self::Lies,
+        Self::Corruption,
+        Self::Byzantine,
     ];
 
     /// Returns the name used on the command line.
@@ -59,14 +59,14 @@ impl FaultClass {
             Self::Crash => "crash",
             Self::Disk => "disk",
             Self::Duplicate => "duplicate",
-            Self::Lies => "lies",
+            Self::Byzantine => "lies",
             Self::Links => "links",
             Self::Loss => "loss",
             Self::Membership => "membership",
             Self::Operator => "operator",
             Self::Partition => "partition",
             Self::Pause => "pause",
-            Self::Rot => "rot",
+            Self::Corruption => "rot",
         }
     }
 
@@ -79,7 +79,7 @@ impl FaultClass {
             | Fault::DiskStuck { .. }
             | Fault::DiskSwap { .. }
             | Fault::DiskSyncError { .. } => Self::Disk,
-            Fault::FaultyClient { .. } | Fault::Lie { .. } => Self::Lies,
+            Fault::FaultyClient { .. } | Fault::Lie { .. } => Self::Byzantine,
             Fault::Link { .. } => Self::Links,
             Fault::Operator(
                 OperatorAction::Add
@@ -106,7 +106,7 @@ impl FaultClass {
             Fault::Rot { .. }
             | Fault::SectorSwap { .. }
             | Fault::SegmentLost { .. }
-            | Fault::SnapshotRot { .. } => Self::Rot,
+            | Fault::SnapshotRot { .. } => Self::Corruption,
         }
     }
 }

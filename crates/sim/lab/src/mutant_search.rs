@@ -180,17 +180,17 @@ impl MutantSearch<'_> {
                 stops_at_violation: true,
                 checks_determinism: false,
             };
-            let mut first = None;
+            let mut first_failure = None;
             let summary = sweep.run(
                 |script| runner.run_mutated(script),
                 |report| {
                     let violation = report.result.violation.clone();
-                    first = violation.map(|violation| (report.seed, violation));
+                    first_failure = violation.map(|violation| (report.seed, violation));
                     ControlFlow::Continue(())
                 },
             );
             *seeds_tried += summary.seeds;
-            let Some((seed, violation)) = first else { break };
+            let Some((seed, violation)) = first_failure else { break };
             start = seed + 1;
             if !self.bug.is_detected_by(violation.oracle) {
                 continue;

@@ -34,8 +34,8 @@ impl ScriptRng {
     pub(crate) fn log_uniform(&mut self, low: u64, high: u64) -> u64 {
         assert!(0 < low && low <= high, "range must be positive and not empty");
         let doublings = (high / low).ilog2();
-        let from = low << self.uniform(0, u64::from(doublings));
-        self.uniform(from, (from * 2).min(high).max(from))
+        let bucket_start = low << self.uniform(0, u64::from(doublings));
+        self.uniform(bucket_start, (bucket_start * 2).min(high).max(bucket_start))
     }
 
     pub(crate) fn log_uniform_u32(&mut self, low: u32, high: u32) -> u32 {
@@ -46,12 +46,13 @@ impl ScriptRng {
     /// Samples an approximately exponential distribution. The logarithm is interpolated linearly
     /// between powers of two.
     pub(crate) fn exponential(&mut self, mean: u64) -> u64 {
-        const LN_2: u128 = 45_426; // × 2^16
-        let drawn = self.inner.next_u64() | 1;
-        let zeros = drawn.leading_zeros();
-        let mantissa = (drawn << zeros) >> 47; // from 1 to 2, × 2^16
-        let halvings = u128::from((u64::from(zeros) << 16) + (2 << 16) - mantissa);
-        u64::try_from((u128::from(mean) * halvings * LN_2) >> 32).unwrap_or(u64::MAX)
+        const LN_2_FIXED_POINT: u128 = 45_426; // × 2^16
+        let sample = self.inner.next_u64() | 1;
+        let zeros = sample.leading_zeros();
+        let mantissa = (sample << zeros) >> 47; // from 1 to 2, × 2^16
+        let negative_log2 = u128::from((u64::from(zeros) << 16) + (2 << 16) - mantissa);
+        u64::try_from((u128::from(mean) * negative_log2 * LN_2_FIXED_POINT) >> 32)
+            .unwrap_or(u64::MAX)
     }
 
     /// Returns `true` with a probability of `percent` percent.
@@ -70,10 +71,10 @@ impl ScriptRng {
         if sum == 0 {
             return None;
         }
-        let mut drawn = self.inner.below(sum);
+        let mut sample = self.inner.below(sum);
         for (kind, weight) in kinds {
-            match drawn.checked_sub(u64::from(*weight)) {
-                Some(rest) => drawn = rest,
+            match sample.checked_sub(u64::from(*weight)) {
+                Some(rest) => sample = rest,
                 None => return Some(*kind),
             }
         }
@@ -115,9 +116,9 @@ mod tests {
     #[test]
     fn log_uniform_is_balanced() {
         let mut rng = ScriptRng::new(4);
-        let drawn: Vec<u64> = (0..10_000).map(|_| rng.log_uniform(10, 10_240)).collect();
-        assert!(drawn.iter().all(|value| (10..=10_240).contains(value)));
-        let small = drawn.iter().filter(|value| **value <= 320).count();
+        let samples: Vec<u64> = (0..10_000).map(|_| rng.log_uniform(10, 10_240)).collect();
+        assert!(samples.iter().all(|value| (10..=10_240).contains(value)));
+        let small = samples.iter().filter(|value| **value <= 320).count();
         assert!((4_000..6_500).contains(&small), "{small}");
     }
 
@@ -125,8 +126,8 @@ mod tests {
     fn never_picks_zero_weight() {
         let mut rng = ScriptRng::new(5);
         let kinds = [("a", 0), ("b", 1), ("c", 3)];
-        let drawn: Vec<_> = (0..4000).filter_map(|_| rng.weighted(&kinds)).collect();
-        let count = |name| drawn.iter().filter(|kind| **kind == name).count();
+        let samples: Vec<_> = (0..4000).filter_map(|_| rng.weighted(&kinds)).collect();
+        let count = |name| samples.iter().filter(|kind| **kind == name).count();
         assert_eq!(count("a"), 0);
         assert!((800..1200).contains(&count("b")));
         assert_eq!(rng.weighted(&[("a", 0)]), None);

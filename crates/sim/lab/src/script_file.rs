@@ -32,7 +32,7 @@ pub enum ScriptFileError {
     },
     /// The script has an unsupported version.
     #[error("{path} is a script of version {found}, and this build reads version {VERSION}; replay it with the build that wrote it, or find the failure again from its seed", path = path.display())]
-    Version { path: PathBuf, found: u32 },
+    UnsupportedVersion { path: PathBuf, found: u32 },
 }
 
 /// Reads a script.
@@ -94,9 +94,12 @@ fn parse_script(path: &Path, text: &str) -> Result<Script, ScriptFileError> {
             reason: error.to_string().replace(&position, ""),
         }
     };
-    let head: VersionHeader = serde_json::from_str(text).map_err(|error| malformed(&error))?;
-    if head.version != VERSION {
-        return Err(ScriptFileError::Version { path: path.to_path_buf(), found: head.version });
+    let header: VersionHeader = serde_json::from_str(text).map_err(|error| malformed(&error))?;
+    if header.version != VERSION {
+        return Err(ScriptFileError::UnsupportedVersion {
+            path: path.to_path_buf(),
+            found: header.version,
+        });
     }
     serde_json::from_str(text).map_err(|error| malformed(&error))
 }
@@ -122,8 +125,9 @@ mod tests {
     fn errors_report_position_and_version() {
         let path = Path::new("a.json");
         let text = format_script(&Swarm::new(Profile::Safety).script(7));
-        let wrong = text.replacen("\"seed\"", "\"sead\"", 1);
-        let error = parse_script(path, &wrong).expect_err("there is no such field").to_string();
+        let misspelled = text.replacen("\"seed\"", "\"sead\"", 1);
+        let error =
+            parse_script(path, &misspelled).expect_err("there is no such field").to_string();
         assert!(error.starts_with("a.json, line ") && error.contains("`sead`"), "{error}");
 
         let newer = text.replacen("\"version\": 1", "\"version\": 9", 1);

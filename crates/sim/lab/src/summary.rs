@@ -51,13 +51,13 @@ fn describe_fault(fault: &Fault) -> String {
         Fault::Copied { member } => format!("n{member}'s directory is copied"),
         Fault::Comeback { member } => format!("n{member} restarts after its removal"),
         Fault::Crash { member, keep, down_us } => {
-            let kept = match keep {
+            let retention_text = match keep {
                 CrashRetention::All => "keeps all writes",
                 CrashRetention::Nothing => "loses unsynced writes",
                 CrashRetention::Prefix => "keeps a prefix of its unsynced writes",
                 CrashRetention::Subset => "keeps some unsynced writes",
             };
-            format!("n{member} crashes for {} and {kept}", DisplaySeconds(*down_us))
+            format!("n{member} crashes for {} and {retention_text}", DisplaySeconds(*down_us))
         }
         Fault::DiskFull { member, for_us, .. } => {
             format!("n{member}'s disk is full for {}", DisplaySeconds(*for_us))
@@ -86,7 +86,7 @@ fn describe_fault(fault: &Fault) -> String {
             };
             format!("n{from}->n{to} is {state} for {}", DisplaySeconds(*for_us))
         }
-        Fault::Operator(operator) => describe_operator_action(operator),
+        Fault::Operator(action) => describe_operator_action(action),
         Fault::Partition { groups, for_us } => {
             let group = |members: &Vec<u32>| {
                 members.iter().map(|member| format!("n{member}")).collect::<String>()
@@ -120,8 +120,8 @@ fn describe_fault(fault: &Fault) -> String {
     }
 }
 
-fn describe_operator_action(operator: &OperatorAction) -> String {
-    match operator {
+fn describe_operator_action(action: &OperatorAction) -> String {
+    match action {
         OperatorAction::Add => "a member is added".into(),
         OperatorAction::Rekey { member } => format!("n{member} gets a new key"),
         OperatorAction::Remove { member } => format!("n{member} is removed"),

@@ -103,7 +103,7 @@ struct SeedConfig {
     members: u32,
     clients: u32,
     /// The election timeout, which is the unit for other durations.
-    unit_us: u64,
+    election_timeout_us: u64,
     duration_us: u64,
     /// The time at which clients stop calling; at most `duration_us`.
     workload_end_us: u64,
@@ -137,12 +137,12 @@ impl SeedConfig {
             if rng.percent(50) { rng.uniform_u32(1, 4) } else { rng.uniform_u32(3, 10) };
         let is_paxos = profile == Profile::Paxos;
         // A Paxos decision takes only a few messages, so all faults must fit into a short time.
-        let unit_us = if is_paxos {
+        let election_timeout_us = if is_paxos {
             rng.log_uniform(10_000, 160_000)
         } else {
             rng.log_uniform(50_000, 800_000)
         };
-        let units = match profile {
+        let duration_in_timeouts = match profile {
             Profile::Byzantine => rng.uniform(6, 20),
             Profile::Liveness => rng.uniform(12, 40),
             Profile::Paxos => rng.uniform(10, 40),
@@ -160,17 +160,17 @@ impl SeedConfig {
         let workload_percent = if rng.percent(20) { rng.uniform(50, 90) } else { 100 };
         // Only PBFT samples `Lies`, so that the random sequence of other profiles is unaffected.
         let is_sampled =
-            |class: &FaultClass| *class != FaultClass::Lies || profile == Profile::Byzantine;
+            |class: &FaultClass| *class != FaultClass::Byzantine || profile == Profile::Byzantine;
         let classes = FaultClass::ALL.into_iter().filter(is_sampled).filter(|class| {
             // Sample every class, so that disallowing one does not shift the random sequence.
-            let is_drawn = rng.percent(likelihood(profile, *class));
+            let is_drawn = rng.percent(enable_percent(profile, *class));
             (is_drawn || swarm.always.contains(*class)) && swarm.faults.contains(*class)
         });
         let classes = classes.collect();
         // Under PBFT every call goes to all members, and a seed must stay cheap.
-        let max = if profile == Profile::Byzantine { 5 } else { u32::MAX };
-        let clients = swarm.clients.unwrap_or(drawn_clients.min(max)).max(1);
-        let duration_us = unit_us * units;
+        let clients_max = if profile == Profile::Byzantine { 5 } else { u32::MAX };
+        let clients = swarm.clients.unwrap_or(drawn_clients.min(clients_max)).max(1);
+        let duration_us = election_timeout_us * duration_in_timeouts;
         let workload_end_us = duration_us * workload_percent / 100;
         let has_streams =
             profile == Profile::Streams || profile == Profile::Snapshots && rng.percent(50);
@@ -178,7 +178,7 @@ impl SeedConfig {
             profile,
             members,
             clients,
-            unit_us,
+            election_timeout_us,
             duration_us,
             workload_end_us,
             classes,
@@ -186,7 +186,7 @@ impl SeedConfig {
         }
     }
 
-    fn has(&self, class: FaultClass) -> bool {
+    fn is_enabled(&self, class: FaultClass) -> bool {
         self.classes.contains(class)
     }
 
@@ -196,62 +196,62 @@ impl SeedConfig {
 }
 
 /// Returns the percentage of seeds that enable `class`.
-const fn likelihood(profile: Profile, class: FaultClass) -> u32 {
+const fn enable_percent(profile: Profile, class: FaultClass) -> u32 {
     use FaultClass as F;
     match (profile, class) {
-        (Profile::Byzantine, F::Lies) => 94,
-        (_, F::Lies) | (Profile::Byzantine, F::Operator | F::Rot) => 0,
+        (Profile::Byzantine, F::Byzantine) => 94,
+        (_, F::Byzantine) | (Profile::Byzantine, F::Operator | F::Corruption) => 0,
         (Profile::Byzantine, F::Crash | F::Partition) => 50,
         (Profile::Byzantine, F::Membership) => 25,
         (Profile::Byzantine, _) => 30,
         (Profile::Copies, F::Membership) => 100,
         (Profile::Copies, F::Crash) => 80,
-        (Profile::Copies, F::Disk | F::Operator | F::Partition | F::Rot) => 40,
+        (Profile::Copies, F::Disk | F::Operator | F::Partition | F::Corruption) => 40,
         (Profile::Copies, _) => 20,
         (Profile::Disk, F::Crash) => 92,
-        (Profile::Disk, F::Rot) => 60,
+        (Profile::Disk, F::Corruption) => 60,
         (Profile::Disk, F::Disk) => 70,
         (Profile::Disk, F::Membership) => 8,
         (Profile::Disk, F::Operator) => 50,
         (Profile::Disk, _) => 25,
         (Profile::Keyspace, F::Crash | F::Operator) => 45,
-        (Profile::Keyspace, F::Membership | F::Rot) => 8,
+        (Profile::Keyspace, F::Membership | F::Corruption) => 8,
         (Profile::Keyspace, _) => 25,
-        (Profile::Liveness, F::Membership | F::Rot) => 12,
+        (Profile::Liveness, F::Membership | F::Corruption) => 12,
         (Profile::Liveness, F::Links | F::Partition) => 60,
         (Profile::Liveness, F::Crash | F::Operator | F::Pause) => 45,
         (Profile::Liveness, _) => 30,
         (Profile::Membership, F::Membership) => 100,
         (Profile::Membership, F::Operator) => 65,
         (Profile::Membership, F::Crash | F::Partition) => 55,
-        (Profile::Membership, F::Disk | F::Rot) => 12,
+        (Profile::Membership, F::Disk | F::Corruption) => 12,
         (Profile::Membership, _) => 30,
         (Profile::Paxos, F::Crash | F::Loss) => 75,
         (Profile::Paxos, F::Clock | F::Disk) => 30,
         (Profile::Paxos, F::Duplicate | F::Links | F::Partition | F::Pause) => 45,
-        (Profile::Paxos, F::Membership | F::Operator | F::Rot) => 0,
+        (Profile::Paxos, F::Membership | F::Operator | F::Corruption) => 0,
         (Profile::Safety, F::Crash) => 65,
         (Profile::Safety, F::Partition) => 60,
         (Profile::Safety, F::Operator) => 50,
         (Profile::Safety, F::Disk | F::Duplicate | F::Links | F::Loss | F::Pause) => 40,
         (Profile::Safety, F::Clock) => 25,
-        (Profile::Safety, F::Membership | F::Rot) => 12,
+        (Profile::Safety, F::Membership | F::Corruption) => 12,
         (Profile::Snapshots, F::Loss) => 100,
         (Profile::Snapshots, F::Crash | F::Operator | F::Partition) => 80,
-        (Profile::Snapshots, F::Disk | F::Rot) => 12,
+        (Profile::Snapshots, F::Disk | F::Corruption) => 12,
         (Profile::Snapshots, _) => 25,
         (Profile::Storage, F::Crash | F::Disk) => 92,
-        (Profile::Storage, F::Operator | F::Rot) => 50,
+        (Profile::Storage, F::Operator | F::Corruption) => 50,
         (Profile::Storage, F::Membership) => 8,
         (Profile::Storage, _) => 15,
         (Profile::Strangers, F::Membership) => 100,
         (Profile::Strangers, F::Crash | F::Partition) => 45,
-        (Profile::Strangers, F::Disk | F::Rot) => 0,
+        (Profile::Strangers, F::Disk | F::Corruption) => 0,
         (Profile::Strangers, _) => 25,
         (Profile::Streams, F::Operator) => 85,
         (Profile::Streams, F::Crash) => 75,
         (Profile::Streams, F::Disk | F::Partition) => 45,
-        (Profile::Streams, F::Membership | F::Rot) => 20,
+        (Profile::Streams, F::Membership | F::Corruption) => 20,
         (Profile::Streams, _) => 30,
     }
 }

@@ -68,7 +68,7 @@ impl SeedSweep {
         run: impl Fn(&Script) -> CheckedRun + Sync,
         mut on_report: impl FnMut(&SeedReport) -> ControlFlow<()>,
     ) -> SweepSummary {
-        let next = AtomicU64::new(*self.seeds.start());
+        let next_seed = AtomicU64::new(*self.seeds.start());
         let should_stop = AtomicBool::new(false);
         let (sender, receiver) = mpsc::sync_channel::<SeedReport>(REPORTS_MAX);
         let mut summary = SweepSummary {
@@ -84,7 +84,7 @@ impl SeedSweep {
                 scope.spawn(|| {
                     let sender = sender;
                     while !should_stop.load(Ordering::Relaxed) {
-                        let seed = next.fetch_add(1, Ordering::Relaxed);
+                        let seed = next_seed.fetch_add(1, Ordering::Relaxed);
                         if seed > *self.seeds.end()
                             || sender.send(self.run_seed(seed, &run)).is_err()
                         {
@@ -108,13 +108,13 @@ impl SeedSweep {
         summary: &mut SweepSummary,
         on_report: &mut impl FnMut(&SeedReport) -> ControlFlow<()>,
     ) {
-        let mut expected = *self.seeds.start();
+        let mut next_seed = *self.seeds.start();
         // Buffers reports that arrive while an earlier seed is still running.
         let mut pending = BTreeMap::new();
         for report in receiver {
             pending.insert(report.seed, report);
-            while let Some(report) = pending.remove(&expected) {
-                expected += 1;
+            while let Some(report) = pending.remove(&next_seed) {
+                next_seed += 1;
                 summary.add(&report);
                 let has_violation = report.result.violation.is_some();
                 if on_report(&report).is_break() || (has_violation && self.stops_at_violation) {
@@ -140,13 +140,13 @@ impl SeedSweep {
         };
         let mut result = run_catching_panic();
         if self.checks_determinism && result.violation.is_none() {
-            let again = run_catching_panic();
-            if again != result {
+            let second_result = run_catching_panic();
+            if second_result != result {
                 result.violation = Some(Violation {
                     oracle: "determinism",
                     message: format!(
                         "two runs of one script differ: {:016x} and {:016x}",
-                        result.hash, again.hash
+                        result.hash, second_result.hash
                     ),
                     nodes: Vec::new(),
                 });

@@ -126,7 +126,7 @@ fn main() -> anyhow::Result<ExitCode> {
         MutantsCommand::Replay { id: Some(id), script: Some(path), story } => {
             replay_script(find_bug(&id)?, &path, story)
         }
-        MutantsCommand::Replay { id, .. } => replay(id.as_deref()),
+        MutantsCommand::Replay { id, .. } => replay_pinned_kills(id.as_deref()),
     }
 }
 
@@ -148,7 +148,7 @@ fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
     } else {
         options.ids.iter().map(|id| find_bug(id)).collect::<anyhow::Result<_>>()?
     };
-    let mut survived = 0;
+    let mut survivor_count = 0;
     for bug in bugs {
         if let Some(kill) = matrix.find_kill(bug.id)
             && (options.missing || options.stale && verify_kill(kill)?.is_empty())
@@ -167,7 +167,7 @@ fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
                 matrix.add_kill(kill);
             }
             Some(ChildResult::Survived { seeds_tried, baseline_failures }) => {
-                survived += 1;
+                survivor_count += 1;
                 eprintln!("{}: SURVIVED {seeds_tried} seeds, {seconds:.1} s", bug.id);
                 for (profile, seed) in baseline_failures {
                     eprintln!("  {profile} {seed} also fails without the bug");
@@ -175,7 +175,7 @@ fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
                 matrix.add_survivor(SurvivingMutant { id: bug.id.into(), seeds_tried });
             }
             None => {
-                survived += 1;
+                survivor_count += 1;
                 eprintln!("{}: timed out after {seconds:.1} s", bug.id);
             }
         }
@@ -183,7 +183,7 @@ fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
         fs::write(matrix_path(), matrix.format())?;
         fs::write(page_path(), matrix.to_markdown())?;
     }
-    Ok(if survived == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if survivor_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Time past its limit in which a search may finish its last mutated and clean runs.
@@ -247,7 +247,7 @@ fn hunt_one(bug: &'static KnownBug, bounds: &SearchBounds) -> anyhow::Result<Chi
         always: bounds.always.clone(),
         ..Swarm::new(profile)
     };
-    let hunt = MutantSearch {
+    let search = MutantSearch {
         bug,
         swarms: profiles.into_iter().map(swarm).collect(),
         seeds_max: bounds.seeds.unwrap_or(bug.tier.seeds_max()),
@@ -257,12 +257,12 @@ fn hunt_one(bug: &'static KnownBug, bounds: &SearchBounds) -> anyhow::Result<Chi
     // Try the scenario first: a bug has one because seeds detect it slowly or not at all.
     let name = format!("{}.json", bug.id);
     let scenario = scenario_path(&name);
-    let by_scenario = if scenario.exists() && !bounds.pin {
-        hunt.run_scenario(&name, &read_script(&scenario)?, &runner)
+    let scenario_outcome = if scenario.exists() && !bounds.pin {
+        search.run_scenario(&name, &read_script(&scenario)?, &runner)
     } else {
         None
     };
-    Ok(match by_scenario.unwrap_or_else(|| hunt.run(&runner)) {
+    Ok(match scenario_outcome.unwrap_or_else(|| search.run(&runner)) {
         SearchOutcome::Killed(mut kill, shrunk) => {
             if bounds.pin {
                 if runner.run_clean(&shrunk.script).violation.is_some() {
@@ -282,11 +282,11 @@ fn hunt_one(bug: &'static KnownBug, bounds: &SearchBounds) -> anyhow::Result<Chi
     })
 }
 
-fn replay(only: Option<&str>) -> anyhow::Result<ExitCode> {
+fn replay_pinned_kills(only_id: Option<&str>) -> anyhow::Result<ExitCode> {
     let matrix = load_matrix()?;
     let mut failures = 0;
     let mut count = 0;
-    for kill in matrix.kills.iter().filter(|kill| only.is_none_or(|id| id == kill.id)) {
+    for kill in matrix.kills.iter().filter(|kill| only_id.is_none_or(|id| id == kill.id)) {
         count += 1;
         for problem in verify_kill(kill)? {
             failures += 1;
@@ -310,9 +310,10 @@ fn verify_kill(kill: &MutantKill) -> anyhow::Result<Vec<String>> {
     let script = pinned_script(kill)?;
     let bug = find_bug(&kill.id)?;
     let runner = SwitchRunner { mutant: mutant_id(bug)?, deadline: None };
-    let mutated = runner.run_mutated(&script).violation;
-    let is_detected = mutated.is_some_and(|violation| bug.is_detected_by(violation.oracle));
-    let clean = runner.run_clean(&script).violation;
+    let mutated_violation = runner.run_mutated(&script).violation;
+    let is_detected =
+        mutated_violation.is_some_and(|violation| bug.is_detected_by(violation.oracle));
+    let clean_violation = runner.run_clean(&script).violation;
     switch::select(None);
     let (id, source) = (&kill.id, &kill.source);
     let mut problems = Vec::new();
@@ -320,7 +321,7 @@ fn verify_kill(kill: &MutantKill) -> anyhow::Result<Vec<String>> {
         let hint = "the code or the swarm has changed; search with `hunt --stale`";
         problems.push(format!("{id}: {source:?} no longer detects the bug ({hint})"));
     }
-    if let Some(violation) = clean {
+    if let Some(violation) = clean_violation {
         problems.push(format!("{id}: {source:?} fails without the bug: {violation}"));
     }
     Ok(problems)
@@ -331,10 +332,10 @@ fn draw(bug: &'static KnownBug, html: Option<&Path>) -> anyhow::Result<ExitCode>
     let matrix = load_matrix()?;
     let kill = matrix.find_kill(id).with_context(|| format!("{id} has no pinned kill"))?;
     let runner = SwitchRunner { mutant: mutant_id(bug)?, deadline: None };
-    let hunt =
+    let search =
         MutantSearch { bug, swarms: Vec::new(), seeds_max: 0, jobs: 1, replays_max: REPLAYS_MAX };
     let Some(SearchOutcome::Killed(_, shrunk)) =
-        hunt.run_scenario(id, &pinned_script(kill)?, &runner)
+        search.run_scenario(id, &pinned_script(kill)?, &runner)
     else {
         bail!("the pinned kill of {id} no longer reproduces; search with `hunt --stale`");
     };
@@ -408,9 +409,9 @@ impl MutantRunner for SwitchRunner {
 
     fn run_clean(&self, script: &Script) -> CheckedRun {
         switch::select(None);
-        let trial = check_script(script);
+        let checked_run = check_script(script);
         switch::select(Some(self.mutant));
-        trial
+        checked_run
     }
 
     fn is_timed_out(&self) -> bool {

@@ -75,7 +75,7 @@ struct SeedsArgs {
 fn main() -> anyhow::Result<ExitCode> {
     let options = SeedsArgs::parse();
     let code = match &options.script {
-        Some(path) => replay(&options, path)?,
+        Some(path) => replay_pinned_kills(&options, path)?,
         None if options.sweep.is_empty() => {
             sweep(&options, options.profile, options.seeds.clone(), options.twice)?
         }
@@ -97,9 +97,13 @@ fn sweep_all(options: &SeedsArgs) -> anyhow::Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     for (profile, seeds) in &options.sweep {
         let (first, last) = (*seeds.start(), *seeds.end());
-        let middle = last.min(first.saturating_add(DETERMINISM_SEEDS - 1));
-        for (seeds, twice) in [(first..=middle, true), (middle + 1..=last, false)] {
-            if !seeds.is_empty() && sweep(options, *profile, seeds, twice)? != ExitCode::SUCCESS {
+        let last_determinism_seed = last.min(first.saturating_add(DETERMINISM_SEEDS - 1));
+        for (seeds, checks_determinism) in
+            [(first..=last_determinism_seed, true), (last_determinism_seed + 1..=last, false)]
+        {
+            if !seeds.is_empty()
+                && sweep(options, *profile, seeds, checks_determinism)? != ExitCode::SUCCESS
+            {
                 code = ExitCode::FAILURE;
             }
         }
@@ -111,7 +115,7 @@ fn sweep(
     options: &SeedsArgs,
     profile: Profile,
     seeds: RangeInclusive<u64>,
-    twice: bool,
+    checks_determinism: bool,
 ) -> anyhow::Result<ExitCode> {
     let swarm = Swarm {
         profile,
@@ -126,15 +130,15 @@ fn sweep(
         seeds,
         jobs: options.jobs,
         stops_at_violation: !options.keep_going,
-        checks_determinism: twice,
+        checks_determinism,
     };
     let started = Instant::now();
     let budget = options.seconds.map(Duration::from_secs);
-    let mut first: Option<SeedReport> = None;
+    let mut first_failure: Option<SeedReport> = None;
     let summary = sweep.run(check_script, |report| {
         if let Some(violation) = &report.result.violation {
             eprintln!("seed {}: {violation}", report.seed);
-            first.get_or_insert_with(|| report.clone());
+            first_failure.get_or_insert_with(|| report.clone());
         }
         match budget {
             Some(budget) if started.elapsed() >= budget => ControlFlow::Break(()),
@@ -166,18 +170,18 @@ fn sweep(
         );
         return Ok(ExitCode::FAILURE);
     }
-    let Some(report) = first else { return Ok(ExitCode::SUCCESS) };
+    let Some(report) = first_failure else { return Ok(ExitCode::SUCCESS) };
     let script = swarm.script(report.seed);
     let violation = report.result.violation.expect("only a failing report is kept");
     report_failure(options, Some((profile, report.seed)), &script, &violation)?;
     Ok(ExitCode::FAILURE)
 }
 
-fn replay(options: &SeedsArgs, path: &std::path::Path) -> anyhow::Result<ExitCode> {
+fn replay_pinned_kills(options: &SeedsArgs, path: &std::path::Path) -> anyhow::Result<ExitCode> {
     let script = read_script(path)?;
-    let trial = check_script(&script);
-    println!("{:016x} {:?}", trial.hash, trial.stats);
-    let Some(violation) = trial.violation else { return Ok(ExitCode::SUCCESS) };
+    let checked_run = check_script(&script);
+    println!("{:016x} {:?}", checked_run.hash, checked_run.stats);
+    let Some(violation) = checked_run.violation else { return Ok(ExitCode::SUCCESS) };
     report_failure(options, None, &script, &violation)?;
     Ok(ExitCode::FAILURE)
 }

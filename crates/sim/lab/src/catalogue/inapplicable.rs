@@ -1,12 +1,12 @@
 //! Bugs of mechanisms that Synod does not have.
 
-use super::{KnownBug, medium, not_applicable};
+use super::{KnownBug, medium_tier_bug, not_applicable};
 
 const NO_LEASE_READS: &str = "no read is served from a lease";
 
 pub(super) const BUGS: &[KnownBug] = &[
     not_applicable(
-        medium(
+        medium_tier_bug(
             "R27",
             "L",
             "a lease counts from the reply",
@@ -15,7 +15,7 @@ pub(super) const BUGS: &[KnownBug] = &[
         NO_LEASE_READS,
     ),
     not_applicable(
-        medium(
+        medium_tier_bug(
             "R28",
             "L",
             "a lease survives a transfer of leadership",
@@ -23,9 +23,12 @@ pub(super) const BUGS: &[KnownBug] = &[
         ),
         NO_LEASE_READS,
     ),
-    not_applicable(medium("R29", "L", "a lease ignores clock drift", "tikv #964"), NO_LEASE_READS),
     not_applicable(
-        medium(
+        medium_tier_bug("R29", "L", "a lease ignores clock drift", "tikv #964"),
+        NO_LEASE_READS,
+    ),
+    not_applicable(
+        medium_tier_bug(
             "R49",
             "L",
             "speculative execution skips its conflict check after an election",

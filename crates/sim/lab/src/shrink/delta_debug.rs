@@ -3,22 +3,22 @@
 /// Removes the items that `still_fails` does not need. Tries the whole list first, then halves,
 /// quarters, and so on down to single items.
 pub(super) fn minimize<T: Clone>(items: &[T], mut still_fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
-    let mut kept = items.to_vec();
-    let mut size = kept.len();
-    while size > 0 {
+    let mut remaining = items.to_vec();
+    let mut chunk_size = remaining.len();
+    while chunk_size > 0 {
         let mut start = 0;
-        while start < kept.len() {
-            let end = (start + size).min(kept.len());
-            let candidate = [&kept[..start], &kept[end..]].concat();
+        while start < remaining.len() {
+            let end = (start + chunk_size).min(remaining.len());
+            let candidate = [&remaining[..start], &remaining[end..]].concat();
             if still_fails(&candidate) {
-                kept = candidate;
+                remaining = candidate;
             } else {
                 start = end;
             }
         }
-        size /= 2;
+        chunk_size /= 2;
     }
-    kept
+    remaining
 }
 
 #[cfg(test)]
@@ -29,11 +29,11 @@ mod tests {
     fn keeps_only_required_items() {
         let items: Vec<u32> = (0..1000).collect();
         let mut tests = 0;
-        let kept = minimize(&items, |candidate| {
+        let remaining = minimize(&items, |candidate| {
             tests += 1;
             candidate.contains(&17) && candidate.contains(&803)
         });
-        assert_eq!(kept, [17, 803]);
+        assert_eq!(remaining, [17, 803]);
         assert!(tests < 80, "{tests}");
     }
 

@@ -36,18 +36,19 @@ pub(super) fn drop_clients<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     for client in active_clients {
         shrinker.try_change(|script| script.calls.retain(|call| call.item.client != client));
     }
-    let needed = shrinker.best.calls.iter().map(|call| call.item.client + 1).max().unwrap_or(0);
-    shrinker.try_change(|script| script.clients = script.clients.min(needed));
+    let client_count =
+        shrinker.best.calls.iter().map(|call| call.item.client + 1).max().unwrap_or(0);
+    shrinker.try_change(|script| script.clients = script.clients.min(client_count));
 }
 
 pub(super) fn drop_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let calls = shrinker.best.calls.clone();
-    minimize(&calls, |kept| shrinker.try_change(|script| script.calls = kept.to_vec()));
+    minimize(&calls, |remaining| shrinker.try_change(|script| script.calls = remaining.to_vec()));
 }
 
 pub(super) fn drop_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let faults = shrinker.best.faults.clone();
-    minimize(&faults, |kept| shrinker.try_change(|script| script.faults = kept.to_vec()));
+    minimize(&faults, |remaining| shrinker.try_change(|script| script.faults = remaining.to_vec()));
 }
 
 /// Removes the highest-numbered members and their faults.
@@ -68,8 +69,8 @@ pub(super) fn drop_members<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
 /// Returns the smallest usable cluster size. With fewer than 3f + 1 members, PBFT would fail
 /// without any bug.
 fn members_min(script: &Script) -> u32 {
-    let liars = u32::try_from(script.liars().len()).expect("member count fits u32");
-    if script.protocol == ConsensusProtocol::Pbft { 3 * liars.max(1) + 1 } else { 1 }
+    let byzantine_count = u32::try_from(script.liars().len()).expect("member count fits u32");
+    if script.protocol == ConsensusProtocol::Pbft { 3 * byzantine_count.max(1) + 1 } else { 1 }
 }
 
 /// Strips member `removed` from `fault`. Returns whether the fault still applies.
@@ -188,8 +189,8 @@ pub(super) fn minimize_message_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'
         });
     }
     let message_faults = shrinker.best.message_faults.clone();
-    minimize(&message_faults, |kept| {
-        shrinker.try_change(|script| script.message_faults = kept.to_vec())
+    minimize(&message_faults, |remaining| {
+        shrinker.try_change(|script| script.message_faults = remaining.to_vec())
     });
 }
 
@@ -215,9 +216,9 @@ pub(super) fn simplify_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let members: BTreeSet<u32> = (1..=shrinker.best.members).collect();
     for index in 0..shrinker.best.faults.len() {
         if let Fault::Partition { groups, .. } = &shrinker.best.faults[index].item {
-            let named: BTreeSet<u32> = groups.iter().flatten().copied().collect();
+            let listed_members: BTreeSet<u32> = groups.iter().flatten().copied().collect();
             // Unlisted members form an implicit group, so the largest group can be omitted.
-            let covers_all = named.is_superset(&members);
+            let covers_all = listed_members.is_superset(&members);
             let largest = (0..groups.len()).max_by_key(|group| groups[*group].len());
             if let Some(largest) = largest.filter(|_| covers_all && groups.len() > 1) {
                 shrinker.try_change(|script| {

@@ -33,8 +33,9 @@ fn keeps_only_required_events() {
             && count_compare_and_puts(script) > 10
     });
     let mut run = |script: &Script| {
-        let needed = count_member_2_crashes(script) >= 2 && count_compare_and_puts(script) >= 1;
-        (script.members >= 2 && needed).then(|| violation("fake"))
+        let has_required_events =
+            count_member_2_crashes(script) >= 2 && count_compare_and_puts(script) >= 1;
+        (script.members >= 2 && has_required_events).then(|| violation("fake"))
     };
     let shrunk = shrink(&script, &violation("fake"), REPLAYS_MAX, &mut run);
     assert_eq!(shrunk.event_count(), 3, "{:?} {:?}", shrunk.script.faults, shrunk.script.calls);
@@ -51,12 +52,12 @@ fn keeps_only_required_events() {
 #[test]
 fn rejects_violation_of_other_oracle() {
     let script = script_with(Profile::Safety, |script| script.calls.len() > 100);
-    let all = script.calls.len();
+    let call_count = script.calls.len();
     let mut run = |script: &Script| {
-        Some(violation(if script.calls.len() == all { "wanted" } else { "other" }))
+        Some(violation(if script.calls.len() == call_count { "wanted" } else { "other" }))
     };
     let shrunk = shrink(&script, &violation("wanted"), REPLAYS_MAX, &mut run);
-    assert_eq!(shrunk.script.calls.len(), all);
+    assert_eq!(shrunk.script.calls.len(), call_count);
     assert_eq!(shrunk.violation.oracle, "wanted");
 }
 

@@ -3,8 +3,8 @@
 //!
 //! Durations are sampled in units of the view-change timeout.
 
+mod attacks;
 mod benign_faults;
-mod lies;
 
 use synod_record::{
     ClientCall, ClockParams, ConsensusProtocol, DiskParams, NetworkParams, RunMode, Script,
@@ -26,7 +26,7 @@ pub(super) fn script(
     rng: &mut ScriptRng,
 ) -> Script {
     let config = &SeedConfig { members: config.members.max(MEMBERS_MIN), ..config.clone() };
-    let mut faults = lies::faults(config, &mut rng.fork(2));
+    let mut faults = attacks::faults(config, &mut rng.fork(2));
     faults.extend(benign_faults::faults(config, &mut rng.fork(3)));
     faults.sort_by_key(|fault| fault.at_us);
     Script {
@@ -50,10 +50,10 @@ pub(super) fn script(
 /// Samples size limits for requests of about 130 bytes and snapshots of about 1,000. Fields that
 /// only the Raft store uses are zero.
 fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
-    let unit = config.unit_us;
+    let timeout_us = config.election_timeout_us;
     Tuning {
-        election_timeout_us: unit,
-        heartbeat_us: unit / rng.uniform(4, 6),
+        election_timeout_us: timeout_us,
+        heartbeat_us: timeout_us / rng.uniform(4, 6),
         segment_bytes: 0,
         snapshot_after_bytes: if rng.percent(80) { rng.log_uniform(64, 2_000) } else { 1 << 24 },
         snapshot_chunk_bytes: rng.log_uniform_u32(256, 4_096),
@@ -65,7 +65,7 @@ fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         sessions_max: rng.uniform_u32(2, 8),
         session_idle_us: 0,
         replay_bytes_max: 0,
-        client_timeout_us: unit * rng.uniform(2, 8) / 4,
+        client_timeout_us: timeout_us * rng.uniform(2, 8) / 4,
         wait_max_us: 0,
         clients_stay_near: false,
         feature_level: 0,
@@ -75,16 +75,21 @@ fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
 }
 
 fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams {
-    let mut rate = |class, max| if config.has(class) { rng.log_uniform_u32(5_000, max) } else { 0 };
+    let mut rate =
+        |class, max| if config.is_enabled(class) { rng.log_uniform_u32(5_000, max) } else { 0 };
     let (loss_ppm, duplicate_ppm, replay_ppm) = (
         rate(FaultClass::Loss, 400_000),
         rate(FaultClass::Duplicate, 100_000),
         rate(FaultClass::Duplicate, 100_000),
     );
-    let unit = config.unit_us;
+    let timeout_us = config.election_timeout_us;
     NetworkParams {
-        delay_min_us: rng.log_uniform(unit / 1_000, unit / 16),
-        delay_mean_us: if rng.percent(85) { rng.log_uniform(unit / 1_000, unit / 8) } else { 0 },
+        delay_min_us: rng.log_uniform(timeout_us / 1_000, timeout_us / 16),
+        delay_mean_us: if rng.percent(85) {
+            rng.log_uniform(timeout_us / 1_000, timeout_us / 8)
+        } else {
+            0
+        },
         loss_ppm,
         duplicate_ppm,
         replay_ppm,
@@ -99,11 +104,16 @@ fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams {
 /// Samples disk latencies. In some seeds every sync takes about one timeout, so progress requires
 /// timeouts that back off.
 fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
-    let (unit, has_disk_faults) = (config.unit_us, config.has(FaultClass::Disk));
+    let (timeout_us, has_disk_faults) =
+        (config.election_timeout_us, config.is_enabled(FaultClass::Disk));
     let is_very_slow = rng.percent(12) && has_disk_faults;
     DiskParams {
-        sync_min_us: if is_very_slow { unit } else { rng.log_uniform(unit / 1_000, unit / 16) },
-        sync_mean_us: rng.log_uniform(unit / 1_000, unit / 16),
+        sync_min_us: if is_very_slow {
+            timeout_us
+        } else {
+            rng.log_uniform(timeout_us / 1_000, timeout_us / 16)
+        },
+        sync_mean_us: rng.log_uniform(timeout_us / 1_000, timeout_us / 16),
         slow_ppm: if has_disk_faults && !is_very_slow {
             rng.log_uniform_u32(1_000, 50_000)
         } else {
@@ -114,12 +124,14 @@ fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
 }
 
 fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockParams {
-    if !config.has(FaultClass::Clock) {
+    if !config.is_enabled(FaultClass::Clock) {
         return ClockParams::default();
     }
     let mut sample_signed = |max: u64| rng.uniform(0, 2 * max).cast_signed() - max.cast_signed();
     ClockParams {
-        offset_us: (0..config.members).map(|_| sample_signed(config.unit_us / 2)).collect(),
+        offset_us: (0..config.members)
+            .map(|_| sample_signed(config.election_timeout_us / 2))
+            .collect(),
         rate_ppm: (0..config.members).map(|_| sample_signed(500) as i32).collect(),
     }
 }

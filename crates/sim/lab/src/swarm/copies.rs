@@ -9,9 +9,10 @@ use crate::rng::ScriptRng;
 
 /// Schedules these faults across the whole script, independently of the episodes.
 pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
-    let (unit, end) = (timeline.config.unit_us, timeline.config.duration_us);
+    let (timeout_us, end) = (timeline.config.election_timeout_us, timeline.config.duration_us);
     for _ in 0..rng.uniform(2, 6) {
-        let (at, member) = (rng.uniform(unit * 2, end - unit), timeline.pick_member(rng));
+        let (at, member) =
+            (rng.uniform(timeout_us * 2, end - timeout_us), timeline.pick_member(rng));
         if rng.percent(20) {
             timeline.add(at, Fault::Cloned { member });
             continue;
@@ -23,14 +24,15 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
         // Crash peers that have the newer writes, so that they lose their latest record of peer
         // progress and are down when the copy starts.
         for other in timeline.members.clone() {
-            if other != member && timeline.config.has(FaultClass::Crash) && rng.percent(40) {
+            if other != member && timeline.config.is_enabled(FaultClass::Crash) && rng.percent(40) {
                 let peer_down_us = timeline.sample_duration(5, 600, rng);
-                timeline.crash(rollback_at + 1, other, peer_down_us, rng);
+                timeline.add_crash(rollback_at + 1, other, peer_down_us, rng);
             }
         }
     }
     for _ in 0..rng.uniform(2, 6) {
-        let (at, member) = (rng.uniform(unit * 2, end - unit), timeline.pick_member(rng));
+        let (at, member) =
+            (rng.uniform(timeout_us * 2, end - timeout_us), timeline.pick_member(rng));
         let keep = rng
             .weighted(&[
                 (CrashRetention::All, 1),

@@ -7,9 +7,10 @@ use crate::rng::ScriptRng;
 
 /// Schedules these faults across the whole script, independently of the episodes.
 pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
-    let (unit, end) = (timeline.config.unit_us, timeline.config.duration_us);
+    let (timeout_us, end) = (timeline.config.election_timeout_us, timeline.config.duration_us);
     for _ in 0..rng.uniform(1, 6) {
-        let (at, member) = (rng.uniform(unit * 2, end - unit), timeline.pick_member(rng));
+        let (at, member) =
+            (rng.uniform(timeout_us * 2, end - timeout_us), timeline.pick_member(rng));
         let for_us = timeline.sample_duration(5, 600, rng);
         let kinds = [0, 1, 1, 2, 2];
         match rng.pick(&kinds) {
@@ -18,8 +19,8 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
                 // The member's id is never reused.
                 timeline.members.retain(|other| *other != member);
                 for _ in 0..rng.uniform(1, 3) {
-                    let later = timeline.sample_duration(50, 1_500, rng);
-                    timeline.add(at + for_us + later, Fault::Comeback { member });
+                    let restart_delay = timeline.sample_duration(50, 1_500, rng);
+                    timeline.add(at + for_us + restart_delay, Fault::Comeback { member });
                 }
             }
             0 | 1 => timeline.add(at, Fault::Forged { member, for_us }),

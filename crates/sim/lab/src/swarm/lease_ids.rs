@@ -22,11 +22,11 @@ pub(super) fn calls(
     last_serial: &mut Serial,
     rng: &mut ScriptRng,
 ) -> Vec<Timed<ClientCall>> {
-    let (ids, retries) = (rng.uniform_u32(1, 4), rng.percent(50));
+    let (id_count, retries) = (rng.uniform_u32(1, 4), rng.percent(50));
     let mut workload =
-        LeaseWorkload { setting: config, holder, ids, retries, last_serial, calls: Vec::new() };
-    for id in 1..=ids {
-        let mut at = config.unit_us * 2 + rng.uniform(0, 1_000_000);
+        LeaseWorkload { config, holder, id_count, retries, last_serial, calls: Vec::new() };
+    for id in 1..=id_count {
+        let mut at = config.election_timeout_us * 2 + rng.uniform(0, 1_000_000);
         while at < config.workload_end_us {
             at = workload.schedule_lease(id, at, rng);
         }
@@ -38,9 +38,9 @@ pub(super) fn calls(
 }
 
 struct LeaseWorkload<'a> {
-    setting: &'a SeedConfig,
+    config: &'a SeedConfig,
     holder: ClientId,
-    ids: u32,
+    id_count: u32,
     retries: bool,
     last_serial: &'a mut Serial,
     calls: Vec<Timed<ClientCall>>,
@@ -54,7 +54,7 @@ impl LeaseWorkload<'_> {
         let (holder, ttl_us) = (self.holder, ttl_ms * 1000);
         self.push(at, holder, StoreCall::LeaseClaim { id, ttl_ms });
         // Occasionally take over another lease's key.
-        let key = FIRST_LOCK + if rng.percent(20) { rng.uniform_u32(1, self.ids) } else { id };
+        let key = FIRST_LOCK + if rng.percent(20) { rng.uniform_u32(1, self.id_count) } else { id };
         let serial = self.attach(at + rng.uniform(0, ttl_us / 2), key, id);
         if rng.percent(10) {
             self.push(at + ttl_us * 3 / 4, holder, StoreCall::LeaseClaim { id, ttl_ms });
@@ -85,7 +85,7 @@ impl LeaseWorkload<'_> {
 
     /// Samples a delay of about one commit.
     fn commit_delay(&self, rng: &mut ScriptRng) -> u64 {
-        rng.log_uniform(100, self.setting.unit_us / 20)
+        rng.log_uniform(100, self.config.election_timeout_us / 20)
     }
 
     fn push(&mut self, at_us: u64, client: ClientId, call: StoreCall) {

@@ -19,8 +19,11 @@ pub(super) fn schedule(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scri
         (add, if count < MEMBERS_MAX { 3 } else { 0 }),
         (remove, if count > 2 { 3 } else { 0 }),
         (replace, 4),
-        (replace_slowly, if timeline.config.has(FaultClass::Links) { 4 } else { 0 }),
-        (replace_and_partition, if timeline.config.has(FaultClass::Partition) { 3 } else { 0 }),
+        (replace_slowly, if timeline.config.is_enabled(FaultClass::Links) { 4 } else { 0 }),
+        (
+            replace_and_partition,
+            if timeline.config.is_enabled(FaultClass::Partition) { 3 } else { 0 },
+        ),
         (wipe, if count > 2 { 2 } else { 0 }),
     ];
     let kind = rng.weighted(&kinds).expect("replacing is always possible");
@@ -37,12 +40,12 @@ fn add(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
 /// Removes a member, which may be the leader, or be partitioned and miss its own removal.
 fn remove(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let member = timeline.pick_member(rng);
-    if timeline.config.has(FaultClass::Operator) && rng.percent(40) {
+    if timeline.config.is_enabled(FaultClass::Operator) && rng.percent(40) {
         timeline.add_operator_action(at, OperatorAction::Transfer { to: Some(member) });
     }
     let start = at + timeline.sample_duration(5, 50, rng);
     let for_us = timeline.sample_duration(50, 600, rng);
-    if timeline.config.has(FaultClass::Partition) && rng.percent(40) {
+    if timeline.config.is_enabled(FaultClass::Partition) && rng.percent(40) {
         timeline.add(start, Fault::Partition { groups: vec![vec![member]], for_us });
     }
     timeline.add_operator_action(start + 1, OperatorAction::Remove { member });
@@ -55,7 +58,7 @@ fn replace(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
     let voters = next_voters(timeline, rng);
     timeline.add_operator_action(at, OperatorAction::Replace { voters: voters.clone() });
     let length = timeline.sample_duration(20, 400, rng);
-    if timeline.config.has(FaultClass::Operator) && rng.percent(50) {
+    if timeline.config.is_enabled(FaultClass::Operator) && rng.percent(50) {
         for member in timeline.members.clone() {
             timeline.add_operator_action(
                 at + rng.uniform(1, length),
@@ -63,9 +66,10 @@ fn replace(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
             );
         }
     }
-    if timeline.config.has(FaultClass::Crash) && rng.percent(40) {
-        let (member, down) = (timeline.pick_member(rng), timeline.sample_duration(20, 300, rng));
-        timeline.crash(at + rng.uniform(1, length), member, down, rng);
+    if timeline.config.is_enabled(FaultClass::Crash) && rng.percent(40) {
+        let (member, downtime_us) =
+            (timeline.pick_member(rng), timeline.sample_duration(20, 300, rng));
+        timeline.add_crash(at + rng.uniform(1, length), member, downtime_us, rng);
     }
     timeline.members = voters;
     length
@@ -95,18 +99,21 @@ fn replace_and_partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Sc
 fn replace_slowly(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let old = timeline.members.clone();
     let voters = next_voters(timeline, rng);
-    let mut all = old.clone();
-    all.extend(voters.iter().filter(|voter| !old.contains(voter)));
+    let mut all_members = old.clone();
+    all_members.extend(voters.iter().filter(|voter| !old.contains(voter)));
     let by_us = timeline.sample_duration(5, 30, rng);
     let for_us = timeline.sample_duration(400, 1200, rng);
-    timeline.slow_down(at, &all, by_us, for_us);
+    timeline.slow_down(at, &all_members, by_us, for_us);
     timeline.add_operator_action(at + 1, OperatorAction::Replace { voters: voters.clone() });
-    let has = |class| timeline.config.has(class);
-    let (crashes, operators, partitions) =
-        (has(FaultClass::Crash), has(FaultClass::Operator), has(FaultClass::Partition));
-    if operators {
+    let is_enabled = |class| timeline.config.is_enabled(class);
+    let (has_crashes, has_operator_actions, has_partitions) = (
+        is_enabled(FaultClass::Crash),
+        is_enabled(FaultClass::Operator),
+        is_enabled(FaultClass::Partition),
+    );
+    if has_operator_actions {
         let step = for_us / 24;
-        for (index, member) in (0..24).zip(all.iter().cycle().copied()) {
+        for (index, member) in (0..24).zip(all_members.iter().cycle().copied()) {
             timeline.add_operator_action(
                 at + step * index + step / 2,
                 OperatorAction::Snapshot { member },
@@ -114,14 +121,15 @@ fn replace_slowly(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng
         }
     }
     let middle = at + rng.uniform(for_us / 8, for_us);
-    if crashes {
-        let count = rng.uniform_u32(1, u32::try_from(all.len()).expect("member count fits u32"));
-        for member in rng.sample(&all, count as usize) {
-            let down = timeline.sample_duration(2, 60, rng);
-            timeline.crash(middle, member, down, rng);
+    if has_crashes {
+        let count =
+            rng.uniform_u32(1, u32::try_from(all_members.len()).expect("member count fits u32"));
+        for member in rng.sample(&all_members, count as usize) {
+            let downtime_us = timeline.sample_duration(2, 60, rng);
+            timeline.add_crash(middle, member, downtime_us, rng);
         }
     }
-    if partitions && rng.percent(70) {
+    if has_partitions && rng.percent(70) {
         let group = if rng.percent(50) { old } else { voters.clone() };
         let partition_us = timeline.sample_duration(100, 600, rng);
         timeline.add(middle + 1, Fault::Partition { groups: vec![group], for_us: partition_us });
@@ -140,14 +148,14 @@ fn wipe(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
 }
 
 fn next_voters(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> Vec<u32> {
-    let staying =
+    let staying_count =
         rng.uniform_u32(0, u32::try_from(timeline.members.len()).expect("member count fits u32"));
-    let mut voters = timeline.pick_members(staying as usize, rng);
+    let mut voters = timeline.pick_members(staying_count as usize, rng);
     let free_slots = MEMBERS_MAX - voters.len();
     let min = u32::from(voters.is_empty());
-    let joining =
+    let joining_count =
         rng.uniform_u32(min, u32::try_from(free_slots.min(3)).expect("at most three").max(min));
-    for _ in 0..joining {
+    for _ in 0..joining_count {
         voters.push(timeline.next_member);
         timeline.next_member += 1;
     }

@@ -12,7 +12,7 @@ const STREAMS_LEVEL: u32 = 4;
 /// Samples the members' size limits and timeouts. Each limit is tiny in some seeds, so that events
 /// that occur once per gigabyte in production occur many times per run.
 pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
-    let unit = config.unit_us;
+    let timeout_us = config.election_timeout_us;
     let snapshot_percent = match config.profile {
         Profile::Disk | Profile::Storage => 85,
         Profile::Membership => 70,
@@ -36,11 +36,12 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     // Retrying before the queue drains only lengthens it, so low throughput needs a longer client
     // timeout.
     let is_low_throughput = in_flight_max < 8 || append_bytes_max < 1 << 10;
-    let client_timeout = if is_low_throughput { rng.uniform(5, 15) } else { rng.uniform(1, 10) };
+    let client_timeout_factor =
+        if is_low_throughput { rng.uniform(5, 15) } else { rng.uniform(1, 10) };
     // Losing a session must not make a request run twice, or be reported as not applied when it
     // was.
     let sessions_max = if rng.percent(15) { config.clients / 2 + 1 } else { 0 };
-    let session_idle_us = if rng.percent(15) { unit * rng.uniform(2, 20) } else { 0 };
+    let session_idle_us = if rng.percent(15) { timeout_us * rng.uniform(2, 20) } else { 0 };
     let limits_replay = config.profile == Profile::Storage && rng.percent(50);
     let replay_bytes_max = if limits_replay { rng.log_uniform_u32(1, 8 << 10) } else { 0 };
     let (feature_level, upgraded_us, record_file_bytes) = match config.profile {
@@ -51,8 +52,8 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     };
     let small_retention_percent = if config.profile == Profile::Snapshots { 100 } else { 60 };
     Tuning {
-        election_timeout_us: unit,
-        heartbeat_us: unit / rng.uniform(3, 10),
+        election_timeout_us: timeout_us,
+        heartbeat_us: timeout_us / rng.uniform(3, 10),
         segment_bytes: rng.log_uniform_u32(4 << 10, 64 << 10),
         snapshot_after_bytes,
         snapshot_chunk_bytes: rng.log_uniform_u32(64, 8 << 10),
@@ -68,7 +69,7 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         sessions_max,
         session_idle_us,
         replay_bytes_max,
-        client_timeout_us: unit * client_timeout,
+        client_timeout_us: timeout_us * client_timeout_factor,
         wait_max_us: 0,
         clients_stay_near: false,
         feature_level,
@@ -88,30 +89,32 @@ fn stream_params(config: &SeedConfig, rng: &mut ScriptRng) -> (u32, u64, u32) {
 /// Samples the network parameters. Delays stay well below the election timeout, or no election
 /// would succeed.
 pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams {
-    let delay_min_us = rng.log_uniform(20, 1_000).min(config.unit_us / 50);
+    let delay_min_us = rng.log_uniform(20, 1_000).min(config.election_timeout_us / 50);
     let is_paxos = config.profile == Profile::Paxos;
     let delay_mean_us = match rng.uniform(0, 9) {
         // Messages of one ballot arrive during the next.
-        0..=3 if is_paxos => rng.log_uniform(config.unit_us / 20, config.unit_us / 8),
-        _ if is_paxos => rng.log_uniform(50, config.unit_us / 20),
+        0..=3 if is_paxos => {
+            rng.log_uniform(config.election_timeout_us / 20, config.election_timeout_us / 8)
+        }
+        _ if is_paxos => rng.log_uniform(50, config.election_timeout_us / 20),
         0 | 1 => 0,
         2..=6 => rng.log_uniform(50, 2_000),
-        _ => rng.log_uniform(500, config.unit_us / 20),
+        _ => rng.log_uniform(500, config.election_timeout_us / 20),
     };
-    let has_loss = config.has(FaultClass::Loss);
-    let damages_chunks = config.profile == Profile::Snapshots;
-    let has_duplicates = config.has(FaultClass::Duplicate);
-    let zones_max = rng.uniform_u32(2, 3);
+    let has_loss = config.is_enabled(FaultClass::Loss);
+    let corrupts_chunks = config.profile == Profile::Snapshots;
+    let has_duplicates = config.is_enabled(FaultClass::Duplicate);
+    let zone_count = rng.uniform_u32(2, 3);
     let has_zones = rng.percent(15);
     let (zones, client_zones, zone_delay_us) = if has_zones {
-        let zone = |_| rng.uniform_u32(0, zones_max - 1);
-        let all: Vec<u32> = (0..config.members + config.clients).map(zone).collect();
-        let (zones, client_zones) = all.split_at(config.members as usize);
+        let zone = |_| rng.uniform_u32(0, zone_count - 1);
+        let node_zones: Vec<u32> = (0..config.members + config.clients).map(zone).collect();
+        let (zones, client_zones) = node_zones.split_at(config.members as usize);
         let delay = |rng: &mut ScriptRng, from, to| {
-            if from == to { 0 } else { rng.log_uniform(100, config.unit_us / 15) }
+            if from == to { 0 } else { rng.log_uniform(100, config.election_timeout_us / 15) }
         };
-        let rows = (0..zones_max)
-            .map(|from| (0..zones_max).map(|to| delay(rng, from, to)).collect::<Vec<u64>>());
+        let rows = (0..zone_count)
+            .map(|from| (0..zone_count).map(|to| delay(rng, from, to)).collect::<Vec<u64>>());
         (zones.to_vec(), client_zones.to_vec(), rows.collect())
     } else {
         (Vec::new(), Vec::new(), Vec::new())
@@ -119,16 +122,16 @@ pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams
     NetworkParams {
         delay_min_us,
         delay_mean_us,
-        loss_ppm: rate(
+        loss_ppm: sample_rate_ppm(
             has_loss,
-            if damages_chunks { 20 } else { 80 },
+            if corrupts_chunks { 20 } else { 80 },
             if is_paxos { 700_000 } else { 300_000 },
             rng,
         ),
-        duplicate_ppm: rate(has_duplicates, 70, 500_000, rng),
-        replay_ppm: rate(has_duplicates, 70, 300_000, rng),
-        corrupt_ppm: rate(has_loss, 30, 50_000, rng),
-        chunk_damage_ppm: rate(has_loss && damages_chunks, 95, 300_000, rng),
+        duplicate_ppm: sample_rate_ppm(has_duplicates, 70, 500_000, rng),
+        replay_ppm: sample_rate_ppm(has_duplicates, 70, 300_000, rng),
+        corrupt_ppm: sample_rate_ppm(has_loss, 30, 50_000, rng),
+        chunk_damage_ppm: sample_rate_ppm(has_loss && corrupts_chunks, 95, 300_000, rng),
         zones,
         zone_delay_us,
         client_zones,
@@ -139,9 +142,9 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     let is_slow = rng.percent(30);
     let is_paxos = config.profile == Profile::Paxos;
     let sync_mean_us = if is_paxos {
-        rng.log_uniform(50, config.unit_us / if is_slow { 5 } else { 15 })
+        rng.log_uniform(50, config.election_timeout_us / if is_slow { 5 } else { 15 })
     } else if is_slow {
-        config.unit_us / 20
+        config.election_timeout_us / 20
     } else {
         rng.log_uniform(50, 3_000)
     };
@@ -149,13 +152,13 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     DiskParams {
         // 10 ms, or a second for slow syncs, capped so that elections still succeed.
         sync_min_us: if is_hdd {
-            (config.unit_us / 8).min(10_000)
+            (config.election_timeout_us / 8).min(10_000)
         } else {
             rng.log_uniform(20, 500)
         },
         sync_mean_us,
-        slow_ppm: rate(
-            config.has(FaultClass::Disk),
+        slow_ppm: sample_rate_ppm(
+            config.is_enabled(FaultClass::Disk),
             60,
             if is_paxos { 2_000 } else { 50_000 },
             rng,
@@ -167,25 +170,26 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
 /// Samples clock offsets of seconds and drift of up to 5%. Some safety seeds drift by up to 50%,
 /// since correctness must not depend on clocks.
 pub(super) fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockParams {
-    if !config.has(FaultClass::Clock) {
+    if !config.is_enabled(FaultClass::Clock) {
         return ClockParams::default();
     }
-    let signed = |rng: &mut ScriptRng, max: u64| {
-        let drawn = i64::try_from(rng.uniform(0, max)).expect("offset fits i64");
-        if rng.percent(50) { -drawn } else { drawn }
+    let sample_signed = |rng: &mut ScriptRng, max: u64| {
+        let sample = i64::try_from(rng.uniform(0, max)).expect("offset fits i64");
+        if rng.percent(50) { -sample } else { sample }
     };
-    let offset_us = (0..config.members).map(|_| signed(rng, 10_000_000)).collect();
+    let offset_us = (0..config.members).map(|_| sample_signed(rng, 10_000_000)).collect();
     let has_extreme_drift = config.profile == Profile::Safety && rng.percent(25);
     let max = if has_extreme_drift { 500_000 } else { 50_000 };
-    let rate = |rng: &mut ScriptRng| i32::try_from(signed(rng, max)).expect("drift fits i32");
+    let rate =
+        |rng: &mut ScriptRng| i32::try_from(sample_signed(rng, max)).expect("drift fits i32");
     let rate_ppm = (0..config.members).map(|_| rate(rng)).collect();
     ClockParams { offset_us, rate_ppm }
 }
 
 /// Returns a random rate of up to `max` in `percent` percent of calls if enabled, and zero
 /// otherwise.
-fn rate(is_enabled: bool, percent: u32, max: u32, rng: &mut ScriptRng) -> u32 {
-    let drawn =
+fn sample_rate_ppm(is_enabled: bool, percent: u32, max: u32, rng: &mut ScriptRng) -> u32 {
+    let sample =
         if rng.percent(70) { rng.log_uniform_u32(500, max) } else { rng.uniform_u32(max / 2, max) };
-    if rng.percent(percent) && is_enabled { drawn } else { 0 }
+    if rng.percent(percent) && is_enabled { sample } else { 0 }
 }

@@ -14,7 +14,7 @@ pub(super) struct FaultTimeline<'a> {
     /// The id for the next added member.
     pub(super) next_member: u32,
     /// The effect of a crash on unsynced writes. Sampled per crash if `None`.
-    keep: Option<CrashRetention>,
+    crash_retention: Option<CrashRetention>,
     faults: Vec<Timed<Fault>>,
 }
 
@@ -26,12 +26,12 @@ impl<'a> FaultTimeline<'a> {
             CrashRetention::Prefix,
             CrashRetention::Subset,
         ];
-        let keep = rng.percent(60).then(|| *rng.pick(&kinds));
+        let retention = rng.percent(60).then(|| *rng.pick(&kinds));
         Self {
             config,
             members: config.initial_members(),
             next_member: config.members + 1,
-            keep,
+            crash_retention: retention,
             faults: Vec::new(),
         }
     }
@@ -46,8 +46,8 @@ impl<'a> FaultTimeline<'a> {
         self.faults.push(Timed { at_us, item: fault });
     }
 
-    pub(super) fn add_operator_action(&mut self, at_us: u64, operator: OperatorAction) {
-        self.add(at_us, Fault::Operator(operator));
+    pub(super) fn add_operator_action(&mut self, at_us: u64, action: OperatorAction) {
+        self.add(at_us, Fault::Operator(action));
     }
 
     pub(super) fn pick_member(&self, rng: &mut ScriptRng) -> u32 {
@@ -65,22 +65,27 @@ impl<'a> FaultTimeline<'a> {
 
     /// Samples a duration between `low` and `high` percent of the election timeout, in
     /// microseconds.
-    pub(super) fn sample_duration(&self, low: u64, high: u64, rng: &mut ScriptRng) -> u64 {
+    pub(super) fn sample_duration(
+        &self,
+        min_percent: u64,
+        max_percent: u64,
+        rng: &mut ScriptRng,
+    ) -> u64 {
         // For Paxos the timeout covers a whole ballot rather than a missed heartbeat, so use
         // shorter durations.
         let divisor = if self.config.profile == Profile::Paxos { 400 } else { 100 };
-        rng.log_uniform(low, high) * self.config.unit_us / divisor
+        rng.log_uniform(min_percent, max_percent) * self.config.election_timeout_us / divisor
     }
 
-    pub(super) fn crash(&mut self, at_us: u64, member: u32, down_us: u64, rng: &mut ScriptRng) {
+    pub(super) fn add_crash(&mut self, at_us: u64, member: u32, down_us: u64, rng: &mut ScriptRng) {
         let kinds = [
             CrashRetention::All,
             CrashRetention::Nothing,
             CrashRetention::Prefix,
             CrashRetention::Subset,
         ];
-        let keep = self.keep.unwrap_or(*rng.pick(&kinds));
-        self.add(at_us, Fault::Crash { member, keep, down_us });
+        let retention = self.crash_retention.unwrap_or(*rng.pick(&kinds));
+        self.add(at_us, Fault::Crash { member, keep: retention, down_us });
     }
 
     /// Slows all links among `members`, which widens short race windows.

@@ -23,8 +23,8 @@ enum OpKind {
     Put,
     PutBoth,
     PutIfSpan,
-    ReadBack,
-    ReadOn,
+    ReadBackward,
+    ReadNext,
     ReadStream,
     Watch,
     WatchSpan,
@@ -35,7 +35,7 @@ pub(super) fn calls(
     operations: Option<u32>,
     rng: &mut ScriptRng,
 ) -> Vec<Timed<ClientCall>> {
-    let drawn = match config.profile {
+    let sampled_operations = match config.profile {
         Profile::Liveness => rng.log_uniform_u32(20, 200),
         Profile::Byzantine | Profile::Paxos => rng.log_uniform_u32(2, 60),
         Profile::Copies
@@ -48,8 +48,8 @@ pub(super) fn calls(
         | Profile::Strangers
         | Profile::Streams => rng.log_uniform_u32(50, 1200),
     };
-    let operations = operations.unwrap_or(drawn);
-    let keys = rng.uniform_u32(1, 8);
+    let operations = operations.unwrap_or(sampled_operations);
+    let key_count = rng.uniform_u32(1, 8);
     let retry_percent = *rng.pick(&[0, 50, 100, 100]);
     let is_bursty = rng.percent(30);
     let mut last_serial = 0;
@@ -57,18 +57,18 @@ pub(super) fn calls(
     calls.truncate(operations as usize / 2);
     let operations = operations - u32::try_from(calls.len()).expect("at most half of `operations`");
     for client in 0..clients {
-        let share = operations / clients + u32::from(client < operations % clients);
+        let call_count = operations / clients + u32::from(client < operations % clients);
         let mut workload = ClientWorkload {
             config,
             client,
-            keys,
+            key_count,
             weights: op_weights(config, rng),
             retries: rng.percent(retry_percent),
-            leases: 0,
+            lease_count: 0,
             holds_lock: false,
             last_serial: &mut last_serial,
         };
-        workload.generate(share, is_bursty, &mut calls, rng);
+        workload.generate(call_count, is_bursty, &mut calls, rng);
     }
     calls.sort_by_key(|call: &Timed<ClientCall>| call.at_us);
     calls
@@ -83,18 +83,21 @@ fn dedicated_clients(
 ) -> (u32, Vec<Timed<ClientCall>>) {
     match config.profile {
         Profile::Keyspace if config.clients > lease_ids::CLIENTS => {
-            let others = config.clients - lease_ids::CLIENTS;
-            (others, lease_ids::calls(config, others, last_serial, rng))
+            let regular_clients = config.clients - lease_ids::CLIENTS;
+            (regular_clients, lease_ids::calls(config, regular_clients, last_serial, rng))
         }
         Profile::Snapshots => {
             // Each client keeps one watch open, so it is still connected when its member falls
             // behind and installs a snapshot.
-            let others = config.clients.div_ceil(2);
+            let regular_clients = config.clients.div_ceil(2);
             let watch = |client| {
                 let call = StoreCall::Watch { credit: rng.uniform_u32(1, 16), span: None };
-                Timed { at_us: config.unit_us, item: ClientCall { client, call, retries: true } }
+                Timed {
+                    at_us: config.election_timeout_us,
+                    item: ClientCall { client, call, retries: true },
+                }
             };
-            (others, (others..config.clients).map(watch).collect())
+            (regular_clients, (regular_clients..config.clients).map(watch).collect())
         }
         _ => (config.clients, Vec::new()),
     }
@@ -133,8 +136,8 @@ fn op_weights(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<(OpKind, u32)> {
     }
     if config.has_streams {
         kinds.push((OpKind::Append, 20 * rng.uniform_u32(1, 5)));
-        kinds.push((OpKind::ReadBack, 5 * rng.uniform_u32(0, 3)));
-        kinds.push((OpKind::ReadOn, 10 * rng.uniform_u32(0, 3)));
+        kinds.push((OpKind::ReadBackward, 5 * rng.uniform_u32(0, 3)));
+        kinds.push((OpKind::ReadNext, 10 * rng.uniform_u32(0, 3)));
         kinds.push((OpKind::ReadStream, 10 * rng.uniform_u32(0, 3)));
     }
     kinds
@@ -144,11 +147,11 @@ fn op_weights(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<(OpKind, u32)> {
 struct ClientWorkload<'a> {
     config: &'a SeedConfig,
     client: ClientId,
-    keys: u32,
+    key_count: u32,
     weights: Vec<(OpKind, u32)>,
     retries: bool,
     /// Number of leases requested so far.
-    leases: u32,
+    lease_count: u32,
     /// Whether the client expects to hold a lock under its newest lease.
     holds_lock: bool,
     last_serial: &'a mut u64,
@@ -164,32 +167,32 @@ impl ClientWorkload<'_> {
     ) {
         let end = self.config.workload_end_us;
         let is_paxos = self.config.profile == Profile::Paxos;
-        let start_max = self.config.unit_us * if is_paxos { 1 } else { 2 };
+        let start_max = self.config.election_timeout_us * if is_paxos { 1 } else { 2 };
         let start = rng.uniform(0, start_max);
-        let mut mean = (end - start) / u64::from(count + 1);
+        let mut mean_gap_us = (end - start) / u64::from(count + 1);
         if is_paxos {
             // Calls after the decision test nothing, so issue them early.
-            mean /= 8;
+            mean_gap_us /= 8;
         }
         let mut at = start;
-        let mut burst = 0;
+        let mut burst_remaining = 0;
         for _ in 0..count {
-            if burst > 0 {
-                burst -= 1;
+            if burst_remaining > 0 {
+                burst_remaining -= 1;
             } else if is_bursty {
-                burst = rng.uniform(1, 12);
-                at += rng.exponential(mean * (burst + 1));
+                burst_remaining = rng.uniform(1, 12);
+                at += rng.exponential(mean_gap_us * (burst_remaining + 1));
             } else {
-                at += rng.exponential(mean);
+                at += rng.exponential(mean_gap_us);
             }
-            let call = self.call(rng);
+            let call = self.next_call(rng);
             let client_call = ClientCall { client: self.client, call, retries: self.retries };
             calls.push(Timed { at_us: at.min(end), item: client_call });
         }
     }
 
-    fn call(&mut self, rng: &mut ScriptRng) -> StoreCall {
-        let key = rng.uniform_u32(0, self.keys - 1);
+    fn next_call(&mut self, rng: &mut ScriptRng) -> StoreCall {
+        let key = rng.uniform_u32(0, self.key_count - 1);
         // The other reads are serializable: they may be stale, and a separate oracle checks them.
         let linearizable = rng.percent(80);
         match rng.weighted(&self.weights).expect("every client puts") {
@@ -197,26 +200,28 @@ impl ClientWorkload<'_> {
             OpKind::CompareAndPut => StoreCall::CompareAndPut { key, serial: self.next_serial() },
             OpKind::Compact => StoreCall::Compact { keep: rng.log_uniform(1, 200) },
             OpKind::Delete => StoreCall::Delete { key },
-            OpKind::DeleteSpan => StoreCall::DeleteSpan { span: self.span(rng) },
+            OpKind::DeleteSpan => StoreCall::DeleteSpan { span: self.sample_span(rng) },
             OpKind::Get => StoreCall::Get { key, linearizable },
             OpKind::GetAll => StoreCall::GetAll { linearizable },
             OpKind::GetSpan => self.read_span(linearizable, rng),
-            OpKind::Lock => self.lock(rng),
+            OpKind::Lock => self.next_lock_call(rng),
             OpKind::Put => StoreCall::Put { key, serial: self.next_serial() },
-            OpKind::PutBoth if self.keys > 1 => {
-                let second = (key + rng.uniform_u32(1, self.keys - 1)) % self.keys;
+            OpKind::PutBoth if self.key_count > 1 => {
+                let second = (key + rng.uniform_u32(1, self.key_count - 1)) % self.key_count;
                 StoreCall::PutBoth { first: key, second, serial: self.next_serial() }
             }
             OpKind::PutBoth => StoreCall::Put { key, serial: self.next_serial() },
-            OpKind::PutIfSpan => {
-                StoreCall::PutIfSpan { span: self.span(rng), key, serial: self.next_serial() }
-            }
-            OpKind::ReadBack => StoreCall::ReadBack {
+            OpKind::PutIfSpan => StoreCall::PutIfSpan {
+                span: self.sample_span(rng),
+                key,
+                serial: self.next_serial(),
+            },
+            OpKind::ReadBackward => StoreCall::ReadBack {
                 stream: key,
                 bytes_max: rng.log_uniform_u32(1, 4 << 10),
                 linearizable,
             },
-            OpKind::ReadOn => {
+            OpKind::ReadNext => {
                 StoreCall::ReadOn { bytes_max: rng.log_uniform_u32(1, 16 << 10), linearizable }
             }
             OpKind::ReadStream => StoreCall::ReadStream {
@@ -225,17 +230,18 @@ impl ClientWorkload<'_> {
                 linearizable,
             },
             OpKind::Watch => StoreCall::Watch { credit: rng.uniform_u32(1, 16), span: None },
-            OpKind::WatchSpan => {
-                StoreCall::Watch { credit: rng.uniform_u32(1, 16), span: Some(self.span(rng)) }
-            }
+            OpKind::WatchSpan => StoreCall::Watch {
+                credit: rng.uniform_u32(1, 16),
+                span: Some(self.sample_span(rng)),
+            },
         }
     }
 
     /// Samples a key span. Most end at a key that clients write; some are empty or inverted.
-    fn span(&self, rng: &mut ScriptRng) -> KeySpan {
-        let start = rng.uniform_u32(0, self.keys - 1);
+    fn sample_span(&self, rng: &mut ScriptRng) -> KeySpan {
+        let start = rng.uniform_u32(0, self.key_count - 1);
         let end_min = if rng.percent(90) { start + 1 } else { 0 };
-        KeySpan { start, end: rng.uniform_u32(end_min, self.keys) }
+        KeySpan { start, end: rng.uniform_u32(end_min, self.key_count) }
     }
 
     /// Generates a range read. Some read at a compacted revision, and a few at a future one.
@@ -246,7 +252,7 @@ impl ClientWorkload<'_> {
             _ => Some(-i64::from(rng.log_uniform_u32(1, 256))),
         };
         let limit = rng.percent(25).then(|| rng.uniform_u32(1, 3) as usize);
-        StoreCall::GetSpan { span: self.span(rng), offset, limit, linearizable }
+        StoreCall::GetSpan { span: self.sample_span(rng), offset, limit, linearizable }
     }
 
     fn append(&mut self, stream: u32, rng: &mut ScriptRng) -> StoreCall {
@@ -265,13 +271,13 @@ impl ClientWorkload<'_> {
     }
 
     /// Generates the next call of a lock's lifecycle: grant, lock, renew, unlock or revoke.
-    fn lock(&mut self, rng: &mut ScriptRng) -> StoreCall {
+    fn next_lock_call(&mut self, rng: &mut ScriptRng) -> StoreCall {
         // Each client has its own range of lease names.
-        let lease = self.client * 1000 + self.leases;
+        let lease = self.client * 1000 + self.lease_count;
         let key = rng.uniform_u32(0, 1);
         match rng.uniform(0, 9) {
-            _ if self.leases == 0 => self.grant(rng),
-            0 => self.grant(rng),
+            _ if self.lease_count == 0 => self.grant_lease(rng),
+            0 => self.grant_lease(rng),
             1 => {
                 self.holds_lock = false;
                 StoreCall::LeaseRevoke { lease }
@@ -288,11 +294,14 @@ impl ClientWorkload<'_> {
         }
     }
 
-    fn grant(&mut self, rng: &mut ScriptRng) -> StoreCall {
-        self.leases += 1;
+    fn grant_lease(&mut self, rng: &mut ScriptRng) -> StoreCall {
+        self.lease_count += 1;
         self.holds_lock = false;
-        let ttl_ms = rng.log_uniform(1, 20) * self.config.unit_us / 1000;
-        StoreCall::LeaseGrant { lease: self.client * 1000 + self.leases, ttl_ms: ttl_ms.max(1) }
+        let ttl_ms = rng.log_uniform(1, 20) * self.config.election_timeout_us / 1000;
+        StoreCall::LeaseGrant {
+            lease: self.client * 1000 + self.lease_count,
+            ttl_ms: ttl_ms.max(1),
+        }
     }
 
     fn next_serial(&mut self) -> u64 {

@@ -31,11 +31,11 @@ fn assert_violates(name: &str, oracle: &str) {
 }
 
 #[test]
-fn f_plus_1_liars_split_pbft() {
+fn f_plus_1_byzantine_members_break_pbft() {
     assert_violates("two-liars-under-pbft.json", "agreement");
 }
 
 #[test]
-fn one_liar_splits_raft() {
+fn one_byzantine_member_breaks_raft() {
     assert_violates("one-liar-under-raft.json", "log-matching");
 }

@@ -26,31 +26,32 @@ fn seeds_pass_deterministically() {
 #[test]
 fn byzantine_seeds_exercise_every_defence() {
     let swarm = Swarm::new(Profile::Byzantine);
-    let mut unseen = vec!["convicts", "epoch", "installs", "view"];
+    let mut missing_labels = vec!["convicts", "epoch", "installs", "view"];
     for seed in 1..=48 {
         let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("trace was recorded").events {
             let TraceEventKind::State { label } = event.kind else { continue };
-            unseen.retain(|word| !label.starts_with(word));
+            missing_labels.retain(|prefix| !label.starts_with(prefix));
         }
     }
-    assert_eq!(unseen, [""; 0]);
+    assert_eq!(missing_labels, [""; 0]);
 }
 
 #[test]
 fn rejects_only_stale_copies_and_clones() {
     let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Copies) };
-    let mut unseen = vec!["a new cluster has started", "clone is refused", "exits: Replaced"];
+    let mut missing_labels =
+        vec!["a new cluster has started", "clone is refused", "exits: Replaced"];
     for seed in 1..=24 {
         let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("trace was recorded").events {
             let TraceEventKind::Fault { label } = event.kind else { continue };
-            unseen.retain(|words| label != *words);
+            missing_labels.retain(|expected| label != *expected);
         }
     }
-    assert_eq!(unseen, [""; 0]);
+    assert_eq!(missing_labels, [""; 0]);
 }
 
 #[test]
@@ -80,14 +81,14 @@ fn tracing_does_not_change_run() {
 fn shrinks_real_run() {
     // A fake oracle on a real run: it fires if any call completes.
     let script = Swarm { operations: Some(40), ..Swarm::new(Profile::Safety) }.script(3);
-    let claim = |script: &Script| {
+    let fake_oracle = |script: &Script| {
         (check_script(script).stats.calls > 0).then(|| Violation {
             oracle: "claim",
             message: "a call completed".into(),
             nodes: Vec::new(),
         })
     };
-    let violation = claim(&script).expect("calls complete");
-    let shrunk = shrink(&script, &violation, 100, &mut { claim });
+    let violation = fake_oracle(&script).expect("calls complete");
+    let shrunk = shrink(&script, &violation, 100, &mut { fake_oracle });
     assert_eq!((shrunk.script.calls.len(), shrunk.script.faults.len()), (1, 0));
 }

@@ -6,15 +6,15 @@ use super::FaultTimeline;
 use crate::rng::ScriptRng;
 use crate::{FaultClass, Profile};
 
-pub(super) fn disk(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+pub(super) fn disk_fault(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     if timeline.config.profile == Profile::Storage {
-        return storage(at, timeline, rng);
+        return storage_fault(at, timeline, rng);
     }
     let member = timeline.pick_member(rng);
     let for_us = timeline.sample_duration(10, 600, rng);
     // A Paxos node's disk does not record its owner, so exclude disk swaps.
-    let kinds = if timeline.config.profile == Profile::Paxos { 6 } else { 7 };
-    match rng.uniform(0, kinds) {
+    let last_kind = if timeline.config.profile == Profile::Paxos { 6 } else { 7 };
+    match rng.uniform(0, last_kind) {
         0..=2 => timeline.add(at, Fault::DiskStuck { member, for_us }),
         3..=5 => {
             timeline.add(at, Fault::DiskSyncError { member, down_us: for_us, is_kept: false });
@@ -23,8 +23,8 @@ pub(super) fn disk(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRn
         _ => {
             let pair = timeline.pick_members(2, rng);
             if let [first, second] = *pair {
-                timeline.crash(at, first, for_us, rng);
-                timeline.crash(at, second, for_us, rng);
+                timeline.add_crash(at, first, for_us, rng);
+                timeline.add_crash(at, second, for_us, rng);
                 timeline.add(at + for_us / 2, Fault::DiskSwap { first, second });
             }
         }
@@ -33,7 +33,7 @@ pub(super) fn disk(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRn
 }
 
 /// Schedules one of the realistic disk faults of [`Profile::Storage`].
-fn storage(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+fn storage_fault(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let member = timeline.pick_member(rng);
     match rng.uniform(0, 9) {
         0 => {
@@ -51,7 +51,7 @@ fn storage(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
             // Syncs fail on one member after another but leave their bytes cached. Then all members
             // lose power.
             let count = if rng.percent(50) { 1 } else { timeline.majority() };
-            let (mut now, has_crash) = (at, timeline.config.has(FaultClass::Crash));
+            let (mut now, has_crash) = (at, timeline.config.is_enabled(FaultClass::Crash));
             for member in timeline.pick_members(count, rng) {
                 let down_us = timeline.sample_duration(1, 60, rng);
                 timeline.add(now, Fault::DiskSyncError { member, down_us, is_kept: true });
@@ -70,11 +70,11 @@ fn storage(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
     }
 }
 
-pub(super) fn rot(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+pub(super) fn corruption(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let member = timeline.pick_member(rng);
     let down_us = timeline.sample_duration(5, 300, rng);
     let position = rng.uniform(0, u64::from(u32::MAX));
-    if timeline.config.has(FaultClass::Operator) && rng.percent(30) {
+    if timeline.config.is_enabled(FaultClass::Operator) && rng.percent(30) {
         timeline.add_operator_action(
             at.saturating_sub(timeline.sample_duration(1, 50, rng)),
             OperatorAction::Snapshot { member },
@@ -93,19 +93,23 @@ pub(super) fn rot(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng
         if loses_file { Fault::SegmentLost { member, place: position, down_us } } else { fault },
     );
     let mut now = at + down_us;
-    if timeline.config.has(FaultClass::Crash) && rng.percent(40) {
+    if timeline.config.is_enabled(FaultClass::Crash) && rng.percent(40) {
         // Crash during the repair.
         for _ in 0..rng.uniform(1, 3) {
             now += timeline.sample_duration(1, 60, rng);
-            let down = timeline.sample_duration(1, 60, rng);
-            timeline.crash(now, member, down, rng);
-            now += down;
+            let downtime_us = timeline.sample_duration(1, 60, rng);
+            timeline.add_crash(now, member, downtime_us, rng);
+            now += downtime_us;
         }
     }
     now - at + down_us
 }
 
-pub(super) fn stuck_crash(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+pub(super) fn hang_then_crash(
+    at: u64,
+    timeline: &mut FaultTimeline<'_>,
+    rng: &mut ScriptRng,
+) -> u64 {
     let count = if rng.percent(60) { 1 } else { timeline.majority() };
     let for_us = timeline.sample_duration(20, 400, rng);
     for member in timeline.pick_members(count, rng) {
@@ -127,10 +131,10 @@ pub(super) fn stuck_crash(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut S
 pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let lagging = timeline.pick_member(rng);
     let for_us = timeline.sample_duration(100, 1000, rng);
-    if timeline.config.has(FaultClass::Partition) && rng.percent(60) {
+    if timeline.config.is_enabled(FaultClass::Partition) && rng.percent(60) {
         timeline.add(at, Fault::Partition { groups: vec![vec![lagging]], for_us });
-    } else if timeline.config.has(FaultClass::Crash) && rng.percent(60) {
-        timeline.crash(at, lagging, for_us, rng);
+    } else if timeline.config.is_enabled(FaultClass::Crash) && rng.percent(60) {
+        timeline.add_crash(at, lagging, for_us, rng);
     }
     for member in timeline.members.clone() {
         if rng.percent(70) {
@@ -140,7 +144,7 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
             );
         }
     }
-    if timeline.config.has(FaultClass::Rot) {
+    if timeline.config.is_enabled(FaultClass::Corruption) {
         // Corrupt a snapshot just before it may have to be sent.
         let member = timeline.pick_member(rng);
         let position = rng.uniform(0, u64::from(u32::MAX));
@@ -156,13 +160,13 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
             timeline.add_operator_action(now, OperatorAction::Snapshot { member });
         }
     }
-    if timeline.config.has(FaultClass::Crash) && rng.percent(50) {
+    if timeline.config.is_enabled(FaultClass::Crash) && rng.percent(50) {
         // The receiver loses power at a random point of the installation.
         for _ in 0..rng.uniform(1, 4) {
             now += timeline.sample_duration(1, 40, rng);
-            let down = timeline.sample_duration(1, 20, rng);
-            timeline.crash(now, lagging, down, rng);
-            now += down;
+            let downtime_us = timeline.sample_duration(1, 20, rng);
+            timeline.add_crash(now, lagging, downtime_us, rng);
+            now += downtime_us;
         }
     }
     now - at
@@ -174,10 +178,10 @@ pub(super) fn snapshot_after_workload(timeline: &mut FaultTimeline<'_>, rng: &mu
     let lagging = timeline.pick_member(rng);
     let start = workload_end.saturating_sub(timeline.sample_duration(50, 500, rng));
     let for_us = end - start;
-    if timeline.config.has(FaultClass::Partition) {
+    if timeline.config.is_enabled(FaultClass::Partition) {
         timeline.add(start, Fault::Partition { groups: vec![vec![lagging]], for_us });
-    } else if timeline.config.has(FaultClass::Crash) {
-        timeline.crash(start, lagging, for_us, rng);
+    } else if timeline.config.is_enabled(FaultClass::Crash) {
+        timeline.add_crash(start, lagging, for_us, rng);
     }
     for member in timeline.members.clone() {
         timeline.add_operator_action(

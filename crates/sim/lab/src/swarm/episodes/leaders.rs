@@ -3,7 +3,7 @@
 
 use synod_record::{Fault, OperatorAction};
 
-use super::links::link_state;
+use super::links::random_link_state;
 use crate::FaultClass;
 use crate::rng::ScriptRng;
 use crate::swarm::timeline::{FaultTimeline, LinkDirection};
@@ -16,13 +16,16 @@ pub(super) fn crash_leaders(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut
         let leader = timeline.pick_member(rng);
         timeline.add_operator_action(now, OperatorAction::Transfer { to: Some(leader) });
         now += timeline.sample_duration(10, 100, rng);
-        let reached = timeline.pick_members(rng.uniform_u32(0, 1) as usize, rng);
-        let group: Vec<u32> =
-            reached.into_iter().filter(|other| *other != leader).chain([leader]).collect();
+        let reachable_followers = timeline.pick_members(rng.uniform_u32(0, 1) as usize, rng);
+        let group: Vec<u32> = reachable_followers
+            .into_iter()
+            .filter(|other| *other != leader)
+            .chain([leader])
+            .collect();
         let partition_us = timeline.sample_duration(20, 150, rng);
         timeline.add(now, Fault::Partition { groups: vec![group], for_us: partition_us });
-        let down = timeline.sample_duration(50, 400, rng);
-        timeline.crash(now + partition_us.saturating_sub(1), leader, down, rng);
+        let downtime_us = timeline.sample_duration(50, 400, rng);
+        timeline.add_crash(now + partition_us.saturating_sub(1), leader, downtime_us, rng);
         now += partition_us + timeline.sample_duration(20, 300, rng);
     }
     now - at
@@ -30,7 +33,11 @@ pub(super) fn crash_leaders(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut
 
 /// Alternates leadership between two members, so that delayed messages to and from a third arrive
 /// when the same member leads in a later term.
-pub(super) fn flip_flop(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+pub(super) fn alternate_leaders(
+    at: u64,
+    timeline: &mut FaultTimeline<'_>,
+    rng: &mut ScriptRng,
+) -> u64 {
     let chosen = timeline.pick_members(3, rng);
     let (&first, rest) = chosen.split_first().expect("there are members");
     let second = rest.first().copied().unwrap_or(first);
@@ -41,19 +48,19 @@ pub(super) fn flip_flop(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
         now += timeline.sample_duration(10, 150, rng);
         let for_us = timeline.sample_duration(10, 150, rng);
         if let Some(third) = rest.get(1)
-            && timeline.config.has(FaultClass::Links)
+            && timeline.config.is_enabled(FaultClass::Links)
         {
-            let state = link_state(timeline, rng);
+            let state = random_link_state(timeline, rng);
             let ends = if rng.percent(50) { (leader, *third) } else { (*third, leader) };
             timeline.add_link_fault(now, ends, state, for_us);
         }
-        if timeline.config.has(FaultClass::Partition) && rng.percent(40) {
+        if timeline.config.is_enabled(FaultClass::Partition) && rng.percent(40) {
             let group = if rng.percent(70) { vec![leader] } else { vec![leader, other] };
             timeline.add(now, Fault::Partition { groups: vec![group], for_us });
         }
-        if timeline.config.has(FaultClass::Crash) && rng.percent(30) {
-            let (member, down) = (*rng.pick(&chosen), timeline.sample_duration(1, 50, rng));
-            timeline.crash(now, member, down, rng);
+        if timeline.config.is_enabled(FaultClass::Crash) && rng.percent(30) {
+            let (member, downtime_us) = (*rng.pick(&chosen), timeline.sample_duration(1, 50, rng));
+            timeline.add_crash(now, member, downtime_us, rng);
         }
         now += for_us;
     }
@@ -71,12 +78,12 @@ pub(super) fn isolate_leader(
     let for_us = timeline.sample_duration(50, 600, rng);
     // A leader with stalled timers does not notice that it was deposed. Only the quorum round that
     // confirms a read detects it.
-    if timeline.config.has(FaultClass::Clock) && rng.percent(50) {
+    if timeline.config.is_enabled(FaultClass::Clock) && rng.percent(50) {
         timeline.add(start, Fault::TimerStarvation { member: leader, late_us: for_us, for_us });
     }
-    if timeline.config.has(FaultClass::Links) && rng.percent(50) {
+    if timeline.config.is_enabled(FaultClass::Links) && rng.percent(50) {
         let direction = *rng.pick(&LinkDirection::ALL);
-        let state = link_state(timeline, rng);
+        let state = random_link_state(timeline, rng);
         timeline.add_member_link_faults(start, leader, direction, state, for_us);
     } else {
         let mut group = vec![leader];

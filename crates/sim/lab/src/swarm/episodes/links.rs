@@ -6,9 +6,9 @@ use crate::FaultClass;
 use crate::rng::ScriptRng;
 use crate::swarm::timeline::{FaultTimeline, LinkDirection};
 
-pub(super) fn links(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+pub(super) fn link_faults(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let for_us = timeline.sample_duration(20, 800, rng);
-    let state = link_state(timeline, rng);
+    let state = random_link_state(timeline, rng);
     match rng.uniform(0, 4) {
         0 => {
             let (member, direction) = (timeline.pick_member(rng), *rng.pick(&LinkDirection::ALL));
@@ -34,7 +34,7 @@ pub(super) fn links(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptR
         _ => {
             for _ in 0..rng.uniform(1, 2 * timeline.members.len() as u64) {
                 if let [from, to] = *timeline.pick_members(2, rng) {
-                    let state = link_state(timeline, rng);
+                    let state = random_link_state(timeline, rng);
                     timeline.add_link_fault(at, (from, to), state, for_us);
                 }
             }
@@ -43,7 +43,7 @@ pub(super) fn links(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptR
     for_us
 }
 
-pub(super) fn link_state(timeline: &FaultTimeline<'_>, rng: &mut ScriptRng) -> LinkState {
+pub(super) fn random_link_state(timeline: &FaultTimeline<'_>, rng: &mut ScriptRng) -> LinkState {
     match rng.uniform(0, 5) {
         0 | 1 => LinkState::Clogged,
         2..=4 => LinkState::Cut,
@@ -80,32 +80,39 @@ pub(super) fn partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
     for_us
 }
 
-pub(super) fn swizzle(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+pub(super) fn staggered_isolation(
+    at: u64,
+    timeline: &mut FaultTimeline<'_>,
+    rng: &mut ScriptRng,
+) -> u64 {
     let count =
         rng.uniform_u32(1, u32::try_from(timeline.members.len()).expect("member count fits u32"));
     let chosen = timeline.pick_members(count as usize, rng);
     let step = timeline.sample_duration(10, 150, rng);
     let state = if rng.percent(60) { LinkState::Clogged } else { LinkState::Cut };
-    let stopped = step * u64::from(count);
+    let isolation_phase_us = step * u64::from(count);
     let mut heal_order: Vec<u64> = (0..u64::from(count)).collect();
     rng.shuffle(&mut heal_order);
     for (order, (member, heal_order)) in (0..).zip(chosen.into_iter().zip(heal_order)) {
         let start = at + step * order;
-        let end = at + stopped + step * (heal_order + 1);
+        let end = at + isolation_phase_us + step * (heal_order + 1);
         timeline.add_member_link_faults(start, member, LinkDirection::Both, state, end - start);
     }
-    stopped + step * u64::from(count)
+    isolation_phase_us + step * u64::from(count)
 }
 
 /// Adds faults that are still active when the script ends. In liveness mode they never heal.
 pub(super) fn add_permanent_faults(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     let duration = timeline.config.duration_us;
-    let at = duration - timeline.config.unit_us;
-    let for_us = timeline.config.unit_us * 1000;
-    let has = |class| timeline.config.has(class);
-    let (links, crash, partition) =
-        (has(FaultClass::Links), has(FaultClass::Crash), has(FaultClass::Partition));
-    if links && rng.percent(60) {
+    let at = duration - timeline.config.election_timeout_us;
+    let for_us = timeline.config.election_timeout_us * 1000;
+    let is_enabled = |class| timeline.config.is_enabled(class);
+    let (has_link_faults, has_crashes, has_partitions) = (
+        is_enabled(FaultClass::Links),
+        is_enabled(FaultClass::Crash),
+        is_enabled(FaultClass::Partition),
+    );
+    if has_link_faults && rng.percent(60) {
         // Each pair of members may have lost one direction, or both.
         let percent = *rng.pick(&[10, 25, 50]);
         for from in timeline.members.clone() {
@@ -115,15 +122,15 @@ pub(super) fn add_permanent_faults(timeline: &mut FaultTimeline<'_>, rng: &mut S
                 }
             }
         }
-    } else if links {
+    } else if has_link_faults {
         let (member, direction) = (timeline.pick_member(rng), *rng.pick(&LinkDirection::ALL));
         timeline.add_member_link_faults(at, member, direction, LinkState::Cut, for_us);
     }
-    if crash && rng.percent(50) {
+    if has_crashes && rng.percent(50) {
         let member = timeline.pick_member(rng);
-        timeline.crash(at, member, for_us, rng);
+        timeline.add_crash(at, member, for_us, rng);
     }
-    if partition && rng.percent(30) {
+    if has_partitions && rng.percent(30) {
         let member = timeline.pick_member(rng);
         timeline.add(at, Fault::Partition { groups: vec![vec![member]], for_us });
     }

@@ -15,32 +15,40 @@ const CLIENT_ATTACKS: [ClientAttack; 5] = [
 ];
 
 pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Fault>> {
-    if !config.has(FaultClass::Lies) {
+    if !config.is_enabled(FaultClass::Byzantine) {
         return Vec::new();
     }
-    let liars = pick_liars(config, rng);
+    let byzantine_members = pick_byzantine_members(config, rng);
     let mut faults = Vec::new();
     for _ in 0..rng.uniform_u32(1, 4) {
         let at_us = if rng.percent(50) { 0 } else { rng.uniform(0, config.duration_us) };
-        let for_us = rng.percent(25).then(|| rng.log_uniform(config.unit_us, 8 * config.unit_us));
-        let members = if rng.percent(65) { liars.clone() } else { vec![*rng.pick(&liars)] };
-        for lie in pick_lies(config, rng) {
-            if matches!(lie, Lie::Censor { .. }) {
+        let for_us = rng
+            .percent(25)
+            .then(|| rng.log_uniform(config.election_timeout_us, 8 * config.election_timeout_us));
+        let members = if rng.percent(65) {
+            byzantine_members.clone()
+        } else {
+            vec![*rng.pick(&byzantine_members)]
+        };
+        for attack in pick_attacks(config, rng) {
+            if matches!(attack, Lie::Censor { .. }) {
                 faults.push(Timed {
                     at_us,
                     item: Fault::FaultyClient { trick: ClientAttack::Chatter },
                 });
             }
-            let make_fault = |member| Fault::Lie { member, lie: lie.clone(), for_us };
+            let make_fault = |member| Fault::Lie { member, lie: attack.clone(), for_us };
             faults.extend(members.iter().map(|member| Timed { at_us, item: make_fault(*member) }));
         }
     }
     // After helping some members advance, the liars go silent, so the honest members must converge
     // alone.
     if rng.percent(30) {
-        let (at_us, lie) = (config.duration_us, Lie::Silent { to: config.initial_members() });
-        let make_fault = |member| Fault::Lie { member, lie: lie.clone(), for_us: None };
-        faults.extend(liars.iter().map(|member| Timed { at_us, item: make_fault(*member) }));
+        let (at_us, attack) = (config.duration_us, Lie::Silent { to: config.initial_members() });
+        let make_fault = |member| Fault::Lie { member, lie: attack.clone(), for_us: None };
+        faults.extend(
+            byzantine_members.iter().map(|member| Timed { at_us, item: make_fault(*member) }),
+        );
     }
     if rng.percent(15) {
         let at_us = rng.uniform(0, config.duration_us);
@@ -52,7 +60,7 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
 
 /// Picks the Byzantine members: usually f, and usually among the first primaries, where they do the
 /// most harm.
-fn pick_liars(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<u32> {
+fn pick_byzantine_members(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<u32> {
     let max = (config.members - 1) / 3;
     let count = if rng.percent(85) { max } else { rng.uniform_u32(1, max) };
     let candidates = if rng.percent(65) { count + 1 } else { config.members };
@@ -60,8 +68,8 @@ fn pick_liars(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<u32> {
 }
 
 /// Picks one lie, or several that only work together.
-fn pick_lies(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
-    let unit = config.unit_us;
+fn pick_attacks(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
+    let timeout_us = config.election_timeout_us;
     let initial_members = config.initial_members();
     let target_count = rng.uniform_u32(1, config.members / 2 + 1);
     let to = rng.sample(&initial_members, target_count as usize);
@@ -69,14 +77,14 @@ fn pick_lies(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
         0 => vec![Lie::Boast],
         1 => vec![Lie::Censor { client: rng.uniform_u32(0, config.clients - 1) }],
         2 => vec![Lie::Complain],
-        3 => vec![Lie::Delay { by_us: unit * rng.uniform(30, 95) / 100 }],
+        3 => vec![Lie::Delay { by_us: timeout_us * rng.uniform(30, 95) / 100 }],
         4..=6 => vec![Lie::Equivocate { to }],
         7 => vec![Lie::Flood],
         8 => vec![Lie::Garble],
         9 => vec![Lie::Impersonate],
         10 => vec![Lie::Invent],
         11 => vec![Lie::Jump { by: *rng.pick(&[1, 3, 8, 11, 12, 16, 1 << 60, u64::MAX]) }],
-        12 => vec![Lie::Misdate { by_us: rng.log_uniform(unit, 1_000 * unit) }],
+        12 => vec![Lie::Misdate { by_us: rng.log_uniform(timeout_us, 1_000 * timeout_us) }],
         13 => vec![Lie::Mismatch],
         14 => vec![Lie::Repeat],
         15 => vec![Lie::Replay],
@@ -84,7 +92,7 @@ fn pick_lies(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
         17 => vec![Lie::Silent { to }],
         18 => vec![Lie::Silent { to }, Lie::WithholdCommits],
         19..=21 => {
-            let period_us = rng.log_uniform(unit / 4, 8 * unit);
+            let period_us = rng.log_uniform(timeout_us / 4, 8 * timeout_us);
             vec![Lie::Twins { period_us, is_blank: rng.percent(30) }]
         }
         22 => vec![Lie::Usurp],
