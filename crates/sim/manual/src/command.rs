@@ -18,10 +18,10 @@ impl DocCommand {
     /// single first word.
     #[must_use]
     pub fn for_program(&self, program: &str) -> Option<Self> {
-        let start: Vec<&str> = program.split(' ').collect();
-        let (prefix, arguments) = self.words.split_at_checked(start.len())?;
+        let program_words: Vec<&str> = program.split(' ').collect();
+        let (prefix, arguments) = self.words.split_at_checked(program_words.len())?;
         let words = [program.to_owned()].into_iter().chain(arguments.iter().cloned()).collect();
-        (prefix == start).then(|| Self { words, ..self.clone() })
+        (prefix == program_words).then(|| Self { words, ..self.clone() })
     }
 
     /// Returns the error if `P` rejects the command. Upper-case words and variables are
@@ -48,8 +48,8 @@ impl DocCommand {
             let reason = reason.lines().next().unwrap_or_default();
             let is_help =
                 matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
-            let is_fine = is_help || (may_be_incomplete && is_incomplete(&error));
-            return (!is_fine)
+            let is_accepted = is_help || (may_be_incomplete && is_incomplete(&error));
+            return (!is_accepted)
                 .then(|| format!("{}: `{}`: {reason}", self.location, self.words.join(" ")));
         }
     }

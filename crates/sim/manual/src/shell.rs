@@ -16,7 +16,7 @@ const COMMAND_PREFIXES: [&str; 9] =
 
 /// Returns each command's words, without leading assignments or redirections.
 pub(crate) fn commands(script: &str) -> Vec<Vec<String>> {
-    let tidy = |words: Vec<String>| {
+    let strip_shell_syntax = |words: Vec<String>| {
         let is_prefix = |word: &String| {
             let name = word.split_once('=').map(|(name, _)| name);
             let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || c == '_');
@@ -25,7 +25,7 @@ pub(crate) fn commands(script: &str) -> Vec<Vec<String>> {
         let words = words.into_iter().skip_while(is_prefix);
         words.take_while(|word| !word.trim_start_matches('2').starts_with(['<', '>'])).collect()
     };
-    let all = split(script).0.into_iter().map(tidy);
+    let all = split(script).0.into_iter().map(strip_shell_syntax);
     all.filter(|words: &Vec<String>| !words.is_empty()).collect()
 }
 

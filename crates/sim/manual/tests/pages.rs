@@ -27,10 +27,10 @@ fn links_resolve() {
             "" => page.path.clone(),
             file => page.path.with_file_name(file),
         };
-        let has = |anchor: &str| {
+        let has_anchor = |anchor: &str| {
             DocPage::read(&path).anchors().iter().any(|candidate| candidate == anchor)
         };
-        let exists = repository().join(&path).exists() && anchor.is_none_or(has);
+        let exists = repository().join(&path).exists() && anchor.is_none_or(has_anchor);
         (!exists && !target.contains("://")).then(|| format!("{location}: broken link to {target}"))
     };
     for page in pages() {
@@ -51,11 +51,11 @@ fn readme_links_every_page() {
 
 #[test]
 fn mentioned_paths_exist() {
-    let is_ours =
+    let repo_path_pattern =
         Regex::new(r"^(\.ci|crates|docs|examples|fuzz|interop|packaging|xtask)/[\w./-]*$").unwrap();
     let missing = |command: DocCommand| {
         let is_missing =
-            |word: &String| is_ours.is_match(word) && !repository().join(word).exists();
+            |word: &String| repo_path_pattern.is_match(word) && !repository().join(word).exists();
         let word = command.words.into_iter().find(is_missing)?;
         Some(format!("{}: {word} not found", command.location))
     };
@@ -109,8 +109,9 @@ fn cargo_packages_and_targets_exist() {
                 .flat_map(|package| package["targets"].as_array().unwrap());
             targets.any(|target| target["name"] == name)
         };
-        let is_ours = |name: &&str| name.starts_with("synod");
-        let missing = values("-p").filter(is_ours).find(|name| package(name).is_none());
+        let is_workspace_package = |name: &&str| name.starts_with("synod");
+        let missing =
+            values("-p").filter(is_workspace_package).find(|name| package(name).is_none());
         let missing = missing
             .or_else(|| values("--bench").chain(values("--test")).find(|name| !has_target(name)));
         Some(format!("{}: unknown package or target {}", command.location, missing?))
@@ -126,10 +127,14 @@ fn cli_page_lists_every_env_var() {
     };
     let in_file = |path: &Path| names(&fs::read_to_string(repository().join(path)).unwrap());
     let sources = ["rs", "py", "sh", "js"].into_iter().flat_map(files);
-    let known: BTreeSet<String> = sources.flat_map(|path| in_file(&path)).collect();
-    let listed = names(&DocPage::read("docs/reference/cli.md").text);
+    let used_in_code: BTreeSet<String> = sources.flat_map(|path| in_file(&path)).collect();
+    let documented = names(&DocPage::read("docs/reference/cli.md").text);
     assert_no_errors(
-        known.difference(&listed).map(|name| format!("docs/reference/cli.md lacks {name}")),
+        used_in_code
+            .difference(&documented)
+            .map(|name| format!("docs/reference/cli.md lacks {name}")),
     );
-    assert_no_errors(listed.difference(&known).map(|name| format!("no code uses {name}")));
+    assert_no_errors(
+        documented.difference(&used_in_code).map(|name| format!("no code uses {name}")),
+    );
 }
