@@ -43,14 +43,14 @@ impl Oracle for AcknowledgedOracle {
 
 fn check_undamaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String> {
     let (state, min_last) = (view.state, shadow.min_recoverable_last());
-    let unknown = shadow.durable.unknown;
-    let is_resolved = state.last >= unknown || shadow.may_clear_unknown();
-    if state.unknown < unknown && !is_resolved {
+    let lost_up_to = shadow.durable.lost_up_to;
+    let is_resolved = state.last >= lost_up_to || shadow.may_clear_lost_marker();
+    if state.lost_up_to < lost_up_to && !is_resolved {
         return Some(format!(
-            "without its durable marker that entries up to {unknown} may be lost"
+            "without its durable marker that entries up to {lost_up_to} may be lost"
         ));
     }
-    if is_contradicted(shadow, state.snapshot) {
+    if log_conflicts_with_snapshot(shadow, state.snapshot) {
         return None;
     }
     if state.last.index < min_last.index {
@@ -65,14 +65,18 @@ fn check_undamaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String>
 /// Returns whether the durable log has a different entry at the snapshot's index. This happens if
 /// power fails after the snapshot's rename and before the log is updated. The snapshot is
 /// committed, so the log from that index on never was, and must be discarded.
-fn is_contradicted(shadow: &ShadowDisk, snapshot: LogPosition) -> bool {
+fn log_conflicts_with_snapshot(shadow: &ShadowDisk, snapshot: LogPosition) -> bool {
     shadow.durable.term_at(snapshot.index).is_some_and(|term| term != snapshot.term)
 }
 
 /// Describes the first entry that differs from the durable one at its index.
-fn first_mismatch(shadow: &ShadowDisk, view: &MemberView<'_>, until: LogIndex) -> Option<String> {
-    let mut index = LogIndex::new(view.state.first_kept.get().saturating_sub(1));
-    while index < until {
+fn first_mismatch(
+    shadow: &ShadowDisk,
+    view: &MemberView<'_>,
+    last_index: LogIndex,
+) -> Option<String> {
+    let mut index = LogIndex::new(view.state.first_retained.get().saturating_sub(1));
+    while index < last_index {
         index = index.next();
         let (Some(term), Some(found)) =
             (shadow.durable.term_at(index), view.log.position_of(index))
@@ -89,7 +93,7 @@ fn first_mismatch(shadow: &ShadowDisk, view: &MemberView<'_>, until: LogIndex) -
 
 fn check_damaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String> {
     let (state, acked) = (view.state, shadow.acked);
-    let claimed = state.last.max(state.unknown);
+    let claimed = state.last.max(state.lost_up_to);
     let is_held =
         view.log.position_of(acked.index) == Some(acked) || state.snapshot.index >= acked.index;
     if is_held || claimed >= acked {
@@ -97,6 +101,6 @@ fn check_damaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String> {
     }
     Some(format!(
         "from a damaged disk with {}, claiming nothing beyond {}, but it had acknowledged {acked}",
-        state.last, state.unknown
+        state.last, state.lost_up_to
     ))
 }

@@ -44,7 +44,7 @@ impl Oracle for AppendOracle {
         if record.position <= cx.records.newest() {
             return Ok(());
         }
-        let (serial, nth, position) = (record.serial, record.nth, record.position);
+        let (serial, index_in_append, position) = (record.serial, record.nth, record.position);
         let Some((_, op)) = cx.calls.writer(serial) else {
             return Err(OracleError::global(format!(
                 "no client wrote #{serial} at position {position}"
@@ -55,7 +55,7 @@ impl Oracle for AppendOracle {
         };
         let first = cx.records.first_of_append(serial);
         let start = first.map_or(position.get(), |first| first.position.get());
-        if position.get() - start != u64::from(nth) {
+        if position.get() - start != u64::from(index_in_append) {
             return fail(
                 op,
                 &format!("has #{serial} at position {start}, and again at {position}"),
@@ -64,10 +64,10 @@ impl Oracle for AppendOracle {
         if op.end == Some(CallEnd::Failed) {
             return fail(op, &format!("got a failure for #{serial}, but it was stored later"));
         }
-        if record.stream != stream || nth >= count {
+        if record.stream != stream || index_in_append >= count {
             return fail(op, &format!("did not write #{serial} as stored at {position}"));
         }
-        if nth == 0 { check_condition(cx, op, expect, &record) } else { Ok(()) }
+        if index_in_append == 0 { check_condition(cx, op, expect, &record) } else { Ok(()) }
     }
 }
 
@@ -81,9 +81,9 @@ fn check_response(
     if positions.len() != count as usize {
         return fail(op, &format!("got {} positions for {count} records", positions.len()));
     }
-    for (nth, position) in (0..).zip(positions) {
+    for (index_in_append, position) in (0..).zip(positions) {
         let found = cx.records.get(*position).map(|record| (record.serial, record.nth));
-        if found != Some((serial, nth)) {
+        if found != Some((serial, index_in_append)) {
             return fail(
                 op,
                 &format!("got position {position} for #{serial}, but it is not stored there"),
@@ -107,13 +107,13 @@ fn check_condition(
     expect: ExpectedStreamState,
     record: &ObservedRecord,
 ) -> Result<(), OracleError> {
-    let known = &op.streams;
+    let cursors = &op.stream_cursors;
     let (serial, newest) = (record.serial, cx.records.newest());
     match expect {
         // The caller has already checked for duplicates.
         ExpectedStreamState::Anything | ExpectedStreamState::New => Ok(()),
         ExpectedStreamState::NoneLike => {
-            let mut unread = cx.records.between(known.read_position, newest).iter();
+            let mut unread = cx.records.between(cursors.read_position, newest).iter();
             let is_same_kind = |other: &&ObservedRecord| {
                 (other.stream, other.kind()) == (record.stream, record.kind())
             };
@@ -125,11 +125,11 @@ fn check_condition(
                 }
             }
         }
-        ExpectedStreamState::Revision if cx.records.revision(record.stream) == known.revision => {
+        ExpectedStreamState::Revision if cx.records.revision(record.stream) == cursors.revision => {
             Ok(())
         }
         ExpectedStreamState::Revision => {
-            let (found, expected) = (cx.records.revision(record.stream), known.revision);
+            let (found, expected) = (cx.records.revision(record.stream), cursors.revision);
             fail(op, &format!("has #{serial} stored after revision {found}, not {expected}"))
         }
     }

@@ -15,15 +15,15 @@ pub(crate) struct TrackedCall {
     pub(crate) invoked_at: Time,
     /// The newest revision that any client had seen at the invocation. The call must not read or
     /// write an older one.
-    pub(crate) floor: Revision,
+    pub(crate) min_revision: Revision,
     /// The newest revision that the caller had seen.
-    pub(crate) known: Revision,
+    pub(crate) client_revision: Revision,
     /// For `CompareAndPut`, the version of the key that the caller expected.
     pub(crate) expected: Option<KeyRead>,
     /// The newest record that any client had seen at the invocation.
-    pub(crate) position: Position,
+    pub(crate) min_position: Position,
     /// The caller's stream cursors.
-    pub(crate) streams: StreamCursors,
+    pub(crate) stream_cursors: StreamCursors,
     /// `None` while the call is in flight.
     pub(crate) end: Option<CallEnd>,
 }
@@ -43,14 +43,20 @@ pub(crate) struct CallHistory {
     ops: BTreeMap<OpId, TrackedCall>,
     by_serial: BTreeMap<Serial, OpId>,
     clients: BTreeMap<ClientId, ClientKnowledge>,
-    floor: Revision,
-    position: Position,
+    newest_seen_revision: Revision,
+    newest_seen_position: Position,
     /// For each key, the number of deletes that may have taken effect.
     deletes: BTreeMap<Key, u64>,
 }
 
 impl CallHistory {
-    pub(crate) fn on_invoked(&mut self, at: Time, client: ClientId, id: OpId, call: &StoreCall) {
+    pub(crate) fn on_invoked(
+        &mut self,
+        invoked_at: Time,
+        client: ClientId,
+        id: OpId,
+        call: &StoreCall,
+    ) {
         let expected = match call {
             StoreCall::CompareAndPut { key, .. } => {
                 self.clients.get(&client).and_then(|known| known.last_seen(*key))
@@ -60,22 +66,24 @@ impl CallHistory {
         if let Some(serial) = written_serial(call) {
             self.by_serial.insert(serial, id);
         }
-        for key in deleted_by(call) {
+        for key in deleted_keys(call) {
             *self.deletes.entry(key).or_default() += 1;
         }
         let knowledge = self.clients.get(&client);
         let known = knowledge.map(ClientKnowledge::newest).unwrap_or_default();
-        let (floor, position, call) = (self.floor, self.position, call.clone());
-        let streams = knowledge.map(|known| known.streams().cursors_for(&call)).unwrap_or_default();
+        let (min_revision, min_position, call) =
+            (self.newest_seen_revision, self.newest_seen_position, call.clone());
+        let stream_cursors =
+            knowledge.map(|known| known.streams().cursors_for(&call)).unwrap_or_default();
         let op = TrackedCall {
             client,
             call,
-            invoked_at: at,
-            floor,
-            known,
+            invoked_at,
+            min_revision,
+            client_revision: known,
             expected,
-            position,
-            streams,
+            min_position,
+            stream_cursors,
             end: None,
         };
         self.ops.insert(id, op);
@@ -101,9 +109,10 @@ impl CallHistory {
             }
             _ => None,
         };
-        self.position = self.position.max(newest_position.unwrap_or_default());
+        self.newest_seen_position =
+            self.newest_seen_position.max(newest_position.unwrap_or_default());
         if end == CallEnd::Failed {
-            for key in deleted_by(&op.call) {
+            for key in deleted_keys(&op.call) {
                 *self.deletes.entry(key).or_default() -= 1;
             }
         }
@@ -117,13 +126,13 @@ impl CallHistory {
     }
 
     /// Returns the newest revision that any client has seen.
-    pub(crate) fn floor(&self) -> Revision {
-        self.floor
+    pub(crate) fn newest_seen_revision(&self) -> Revision {
+        self.newest_seen_revision
     }
 
     /// Records that a client has seen this revision.
     pub(crate) fn on_seen(&mut self, revision: Revision) {
-        self.floor = self.floor.max(revision);
+        self.newest_seen_revision = self.newest_seen_revision.max(revision);
     }
 
     pub(crate) fn get(&self, id: OpId) -> Option<&TrackedCall> {
@@ -137,7 +146,7 @@ impl CallHistory {
     }
 
     /// Returns the number of deletes of the key that may have taken effect.
-    pub(crate) fn deletes(&self, key: Key) -> u64 {
+    pub(crate) fn delete_count(&self, key: Key) -> u64 {
         self.deletes.get(&key).copied().unwrap_or_default()
     }
 }
@@ -156,7 +165,7 @@ pub(crate) fn written_serial(call: &StoreCall) -> Option<Serial> {
 }
 
 /// Returns the keys that a call deletes if they exist, excluding locks.
-pub(crate) fn deleted_by(call: &StoreCall) -> std::ops::Range<Key> {
+pub(crate) fn deleted_keys(call: &StoreCall) -> std::ops::Range<Key> {
     match *call {
         StoreCall::Delete { key } => key..key + 1,
         StoreCall::DeleteSpan { span } => span.keys(),

@@ -23,9 +23,9 @@ pub(crate) struct RaftSummary {
     pub(crate) commit: LogIndex,
     pub(crate) applied: LogPosition,
     pub(crate) last: LogPosition,
-    pub(crate) first_kept: LogIndex,
+    pub(crate) first_retained: LogIndex,
     pub(crate) snapshot: LogPosition,
-    pub(crate) unknown: LogPosition,
+    pub(crate) lost_up_to: LogPosition,
 }
 
 /// A member just after its start or a state change.
@@ -41,10 +41,10 @@ pub(crate) struct MemberView<'a> {
 
 impl MemberView<'_> {
     pub(crate) fn became_leader(&self) -> bool {
-        let led = |before: &RaftSummary| {
+        let was_leader = |before: &RaftSummary| {
             before.role == RaftRole::Leader && before.term == self.state.term
         };
-        self.state.role == RaftRole::Leader && !self.before.is_some_and(led)
+        self.state.role == RaftRole::Leader && !self.before.is_some_and(was_leader)
     }
 }
 
@@ -109,8 +109,8 @@ pub(crate) struct CommittedSlot {
     /// The term of its entry.
     pub(crate) term: Term,
     /// The term in which it was first known to be committed.
-    pub(crate) committed_in: Term,
-    pub(crate) by: MemberId,
+    pub(crate) commit_term: Term,
+    pub(crate) committed_by: MemberId,
 }
 
 #[derive(Debug, Default)]
@@ -122,7 +122,7 @@ pub(crate) struct TrackedMember {
     pub(crate) shadow: ShadowDisk,
     is_damaged: bool,
     /// Its disk when it was last copied.
-    copied: Option<ShadowDisk>,
+    disk_copy: Option<ShadowDisk>,
 }
 
 /// All members and the committed log.
@@ -132,7 +132,7 @@ pub(crate) struct ClusterTracker {
     /// By index, from 1.
     slots: Vec<Option<CommittedSlot>>,
     /// The newest entry that any member knows to be committed.
-    pub(crate) committed: LogIndex,
+    pub(crate) max_commit_index: LogIndex,
 }
 
 impl ClusterTracker {
@@ -160,7 +160,7 @@ impl ClusterTracker {
     ) {
         let member = self.members.entry(id).or_default();
         member.shadow.set_cluster(cluster);
-        let base = match state.first_kept.get() {
+        let base = match state.first_retained.get() {
             0 | 1 => LogPosition::ZERO,
             first => log.position_of(LogIndex::new(first - 1)).unwrap_or(state.snapshot),
         };
@@ -168,13 +168,13 @@ impl ClusterTracker {
             hard_state: HardState { term: state.term, vote: state.vote },
             base,
             last: state.last,
-            unknown: state.unknown,
+            lost_up_to: state.lost_up_to,
         };
-        let found = |index| log.position_of(index);
+        let position_of = |index| log.position_of(index);
         if std::mem::take(&mut member.is_damaged) {
-            member.shadow.rebuild(&found, recovered);
+            member.shadow.rebuild(&position_of, recovered);
         } else {
-            member.shadow.recover(&found, recovered);
+            member.shadow.recover(&position_of, recovered);
         }
     }
 
@@ -195,10 +195,10 @@ impl ClusterTracker {
             if self.slots.len() <= offset {
                 self.slots.resize(offset + 1, None);
             }
-            let (term, committed_in, by) = (position.term, state.term, view.member);
-            self.slots[offset].get_or_insert(CommittedSlot { term, committed_in, by });
+            let (term, commit_term, committed_by) = (position.term, state.term, view.member);
+            self.slots[offset].get_or_insert(CommittedSlot { term, commit_term, committed_by });
         }
-        self.committed = self.committed.max(state.commit);
+        self.max_commit_index = self.max_commit_index.max(state.commit);
     }
 
     pub(crate) fn crash(&mut self, id: MemberId, is_damaged: bool) {
@@ -208,16 +208,16 @@ impl ClusterTracker {
         }
     }
 
-    pub(crate) fn copy(&mut self, id: MemberId) {
+    pub(crate) fn copy_disk(&mut self, id: MemberId) {
         if let Some(member) = self.members.get_mut(&id) {
-            member.copied = Some(member.shadow.clone());
+            member.disk_copy = Some(member.shadow.clone());
         }
     }
 
     /// Resets a member's shadow disk to its last copy.
     pub(crate) fn roll_back(&mut self, id: MemberId) {
         if let Some(member) = self.members.get_mut(&id)
-            && let Some(copied) = member.copied.take()
+            && let Some(copied) = member.disk_copy.take()
         {
             member.shadow = copied;
         }
@@ -282,9 +282,9 @@ pub(crate) fn summarize(replica: &Replica) -> RaftSummary {
         commit: status.commit,
         applied: replica.applied_position(),
         last: status.last,
-        first_kept: status.first_retained,
+        first_retained: status.first_retained,
         snapshot: status.snapshot,
-        unknown: status.lost_up_to,
+        lost_up_to: status.lost_up_to,
     }
 }
 

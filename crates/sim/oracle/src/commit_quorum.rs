@@ -26,24 +26,24 @@ impl Oracle for CommitQuorumOracle {
     ) -> Result<(), OracleError> {
         let (state, member) = (view.state, view.member);
         let membership = view.log.membership();
-        let is_sole = membership.voters() == [member] && !membership.is_joint();
+        let is_sole_voter = membership.voters() == [member] && !membership.is_joint();
         // The durability oracle checks a sole voter's commit index on startup.
-        if state.commit <= cx.cluster.committed || is_sole && view.before.is_none() {
+        if state.commit <= cx.cluster.max_commit_index || is_sole_voter && view.before.is_none() {
             return Ok(());
         }
-        let leads = |state: &RaftSummary| state.role == RaftRole::Leader;
-        if !leads(state) && !view.before.is_some_and(leads) {
+        let is_leader = |state: &RaftSummary| state.role == RaftRole::Leader;
+        if !is_leader(state) && !view.before.is_some_and(is_leader) {
             let message = format!(
                 "{} considers {} committed, but no leader has committed more than {}",
                 member_name(member),
                 state.commit,
-                cx.cluster.committed
+                cx.cluster.max_commit_index
             );
             return Err(OracleError::member(member, message));
         }
-        let entry = position(view, state.commit);
-        let has_led = |before: &RaftSummary| leads(before) && before.term == state.term;
-        if leads(state) && view.before.is_some_and(has_led) && entry.term < state.term {
+        let entry = entry_position(view, state.commit);
+        let was_leader = |before: &RaftSummary| is_leader(before) && before.term == state.term;
+        if is_leader(state) && view.before.is_some_and(was_leader) && entry.term < state.term {
             let (name, term) = (member_name(member), state.term);
             let message =
                 format!("{name} committed entry {entry} in term {term} only by counting replicas");
@@ -51,20 +51,23 @@ impl Oracle for CommitQuorumOracle {
         }
         // A change of membership may have been appended after the commit, in the same step.
         let before = cx.cluster.get(member).map(|member| &member.membership);
-        let now = view.log.membership();
-        let memberships = before.into_iter().chain([now]);
-        if memberships.into_iter().any(|membership| is_quorum(cx, membership, entry)) {
+        let current_membership = view.log.membership();
+        let memberships = before.into_iter().chain([current_membership]);
+        if memberships.into_iter().any(|membership| is_durable_on_quorum(cx, membership, entry)) {
             return Ok(());
         }
-        let holders: Vec<String> =
-            now.members().filter(|voter| holds(cx, *voter, entry)).map(member_name).collect();
+        let holders: Vec<String> = current_membership
+            .members()
+            .filter(|voter| is_durable_on(cx, *voter, entry))
+            .map(member_name)
+            .collect();
         let message = format!(
             "{} committed entry {entry}, which is durable only on [{}] of voters [{}]{}",
             member_name(member),
             holders.join(" "),
-            names(now.voters()),
-            if now.is_joint() {
-                format!(" and [{}]", names(now.outgoing()))
+            names(current_membership.voters()),
+            if current_membership.is_joint() {
+                format!(" and [{}]", names(current_membership.outgoing()))
             } else {
                 String::new()
             },
@@ -73,7 +76,7 @@ impl Oracle for CommitQuorumOracle {
     }
 }
 
-fn position(view: &MemberView<'_>, index: LogIndex) -> LogPosition {
+fn entry_position(view: &MemberView<'_>, index: LogIndex) -> LogPosition {
     // A sole voter drops an entry from memory as soon as it is applied.
     let applied = view.state.applied;
     let position = view.log.position_of(index);
@@ -81,9 +84,13 @@ fn position(view: &MemberView<'_>, index: LogIndex) -> LogPosition {
     known.unwrap_or(LogPosition::new(view.state.term, index))
 }
 
-fn is_quorum(cx: &OracleContext<'_>, membership: &Membership, entry: LogPosition) -> bool {
+fn is_durable_on_quorum(
+    cx: &OracleContext<'_>,
+    membership: &Membership,
+    entry: LogPosition,
+) -> bool {
     let has_majority = |voters: &[MemberId]| {
-        let count = voters.iter().filter(|voter| holds(cx, **voter, entry)).count();
+        let count = voters.iter().filter(|voter| is_durable_on(cx, **voter, entry)).count();
         voters.is_empty() || count > voters.len() / 2
     };
     !membership.voters().is_empty()
@@ -91,7 +98,7 @@ fn is_quorum(cx: &OracleContext<'_>, membership: &Membership, entry: LogPosition
         && has_majority(membership.outgoing())
 }
 
-fn holds(cx: &OracleContext<'_>, voter: MemberId, entry: LogPosition) -> bool {
+fn is_durable_on(cx: &OracleContext<'_>, voter: MemberId, entry: LogPosition) -> bool {
     cx.cluster.get(voter).is_some_and(|member| member.shadow.durable.holds(entry))
 }
 

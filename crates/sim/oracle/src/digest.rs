@@ -13,7 +13,7 @@ use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 #[derive(Debug, Default)]
 pub(crate) struct DigestOracle {
     /// By index.
-    seen: Vec<Option<(LogPosition, Digest, MemberId)>>,
+    first_seen_by_index: Vec<Option<(LogPosition, Digest, MemberId)>>,
 }
 
 impl Oracle for DigestOracle {
@@ -30,20 +30,22 @@ impl Oracle for DigestOracle {
             return Ok(());
         }
         let index = usize::try_from(applied.index.get()).expect("log index fits in usize");
-        if self.seen.len() <= index {
-            self.seen.resize(index + 1, None);
+        if self.first_seen_by_index.len() <= index {
+            self.first_seen_by_index.resize(index + 1, None);
         }
         let digest = view.log.digest();
-        match self.seen[index] {
-            None => self.seen[index] = Some((applied, digest, view.member)),
-            Some((position, other, by)) if (position, other) != (applied, digest) => {
-                let (first, second) = (member_name(view.member), member_name(by));
+        match self.first_seen_by_index[index] {
+            None => self.first_seen_by_index[index] = Some((applied, digest, view.member)),
+            Some((position, other_digest, other_member))
+                if (position, other_digest) != (applied, digest) =>
+            {
+                let (first, second) = (member_name(view.member), member_name(other_member));
                 return Err(OracleError::members(
                     view.member,
-                    by,
+                    other_member,
                     format!(
                         "{first} has applied {applied} to {digest}, {second} {position} to \
-                         {other}"
+                         {other_digest}"
                     ),
                 ));
             }

@@ -42,20 +42,21 @@ impl Oracle for DurabilityOracle {
     ) -> Result<(), OracleError> {
         let (state, member) = (view.state, view.member);
         let membership = view.log.membership();
-        let is_sole = membership.voters() == [member] && !membership.is_joint();
-        let commit = view.before.map(|before| before.commit).unwrap_or_default();
-        if !is_sole || state.commit == commit {
+        let is_sole_voter = membership.voters() == [member] && !membership.is_joint();
+        let previous_commit = view.before.map(|before| before.commit).unwrap_or_default();
+        if !is_sole_voter || state.commit == previous_commit {
             return Ok(());
         }
-        let Some(known) = cx.cluster.get(member) else { return Ok(()) };
+        let Some(tracked_member) = cx.cluster.get(member) else { return Ok(()) };
         // A cluster that has just shrunk to one voter may still commit entries that are durable on
         // the others.
-        let was_sole = known.membership.voters() == [member] && !known.membership.is_joint();
+        let was_sole_voter =
+            tracked_member.membership.voters() == [member] && !tracked_member.membership.is_joint();
         let durable = match view.before {
-            Some(_) => known.shadow.durable.last(),
-            None => known.shadow.sealed_last(),
+            Some(_) => tracked_member.shadow.durable.last(),
+            None => tracked_member.shadow.last_sealed_entry(),
         };
-        if was_sole && state.commit > durable.index && state.snapshot.index < state.commit {
+        if was_sole_voter && state.commit > durable.index && state.snapshot.index < state.commit {
             let name = member_name(member);
             let message =
                 format!("{name} committed {} alone when only {durable} was durable", state.commit);

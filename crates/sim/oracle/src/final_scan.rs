@@ -10,7 +10,7 @@ use crate::serial::{describe_read, first_difference};
 #[derive(Debug, Default)]
 pub(crate) struct FinalScanOracle {
     /// The newest revision that any client has seen.
-    promised: Revision,
+    newest_seen_revision: Revision,
 }
 
 impl Oracle for FinalScanOracle {
@@ -31,11 +31,11 @@ impl Oracle for FinalScanOracle {
                 let is_watch =
                     cx.calls.get(*op).is_some_and(|op| matches!(op.call, StoreCall::Watch { .. }));
                 if !is_watch {
-                    self.promised = self.promised.max(*revision);
+                    self.newest_seen_revision = self.newest_seen_revision.max(*revision);
                 }
             }
             Observation::WatchBatch { revision, .. } => {
-                self.promised = self.promised.max(*revision);
+                self.newest_seen_revision = self.newest_seen_revision.max(*revision);
             }
             _ => (),
         }
@@ -46,22 +46,23 @@ impl Oracle for FinalScanOracle {
         for member in &end.members {
             check_keys(cx, member)?;
         }
-        let same = |pair: &&[MemberEndState]| pair[0].applied.index == pair[1].applied.index;
-        for pair in end.members.windows(2).filter(same) {
-            compare(&pair[0], &pair[1])?;
+        let has_same_index =
+            |pair: &&[MemberEndState]| pair[0].applied.index == pair[1].applied.index;
+        for pair in end.members.windows(2).filter(has_same_index) {
+            check_identical(&pair[0], &pair[1])?;
         }
         if !end.converged {
             return Ok(());
         }
         for member in &end.members {
-            if member.revision < self.promised {
+            if member.revision < self.newest_seen_revision {
                 return Err(OracleError::member(
                     member.member,
                     format!(
                         "{} ends at revision {}, but clients have seen {}",
                         member_name(member.member),
                         member.revision,
-                        self.promised
+                        self.newest_seen_revision
                     ),
                 ));
             }
@@ -72,10 +73,10 @@ impl Oracle for FinalScanOracle {
 
 /// Checks a member's keys against the ground truth at its revision.
 fn check_keys(cx: &OracleContext<'_>, member: &MemberEndState) -> Result<(), OracleError> {
-    if !cx.truth.knows(member.revision) {
+    if !cx.truth.is_known(member.revision) {
         return Ok(());
     }
-    let truth: Vec<KeyRead> = cx.truth.state(member.revision).collect();
+    let truth: Vec<KeyRead> = cx.truth.keys_at(member.revision).collect();
     let mut reads = member.reads.clone();
     reads.sort_unstable_by_key(|read| read.key);
     match first_difference(&reads, &truth) {
@@ -94,7 +95,7 @@ fn check_keys(cx: &OracleContext<'_>, member: &MemberEndState) -> Result<(), Ora
 }
 
 /// Checks that two members with the same applied index are identical.
-fn compare(first: &MemberEndState, other: &MemberEndState) -> Result<(), OracleError> {
+fn check_identical(first: &MemberEndState, other: &MemberEndState) -> Result<(), OracleError> {
     let is_same = first.applied == other.applied
         && first.digest == other.digest
         && first.revision == other.revision

@@ -23,24 +23,26 @@ impl Oracle for LeaderCompletenessOracle {
         }
         let (state, log) = (view.state, view.log);
         // Entries covered by a snapshot were compared when they were applied.
-        let mut index = LogIndex::new(state.first_kept.get().saturating_sub(1));
-        while index < cx.cluster.committed {
+        let mut index = LogIndex::new(state.first_retained.get().saturating_sub(1));
+        while index < cx.cluster.max_commit_index {
             index = index.next();
             let Some(slot) = cx.cluster.slot(index) else { continue };
-            if slot.committed_in >= state.term {
+            if slot.commit_term >= state.term {
                 continue;
             }
-            let held = log.position_of(index).map(|position| position.term);
-            if held != Some(slot.term) && (held.is_some() || index > state.last.index) {
-                let (first, second) = (member_name(view.member), member_name(slot.by));
+            let leader_entry_term = log.position_of(index).map(|position| position.term);
+            if leader_entry_term != Some(slot.term)
+                && (leader_entry_term.is_some() || index > state.last.index)
+            {
+                let (first, second) = (member_name(view.member), member_name(slot.committed_by));
                 let term = state.term;
                 return Err(OracleError::members(
                     view.member,
-                    slot.by,
+                    slot.committed_by,
                     format!(
                         "{first} leads term {term} without entry {index}@{}, which {second} knew to be \
                          committed in term {}",
-                        slot.term, slot.committed_in
+                        slot.term, slot.commit_term
                     ),
                 ));
             }

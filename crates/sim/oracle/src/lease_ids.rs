@@ -21,13 +21,13 @@ pub(crate) struct LeaseIdOracle {
     /// The newest acknowledged lease for each id.
     claims: BTreeMap<LeaseId, ClaimedLease>,
     /// The serials named by `LeaseBreak` calls.
-    breaks: BTreeMap<LeaseId, Vec<Serial>>,
+    revoke_conditions: BTreeMap<LeaseId, Vec<Serial>>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct ClaimedLease {
     /// Its keys are written after this revision.
-    floor: Revision,
+    request_revision: Revision,
     /// The time of the response to the grant or latest renewal.
     confirmed_at: Time,
     alive_until: Time,
@@ -43,7 +43,7 @@ impl Oracle for LeaseIdOracle {
     ) -> Result<(), OracleError> {
         match *observation {
             Observation::Invoked { call: &StoreCall::LeaseBreak { id, serial, .. }, .. } => {
-                self.breaks.entry(LeaseId::new(id.into())).or_default().push(serial);
+                self.revoke_conditions.entry(LeaseId::new(id.into())).or_default().push(serial);
                 Ok(())
             }
             Observation::Returned { client, op, outcome } => {
@@ -86,22 +86,22 @@ impl LeaseIdOracle {
         op: &TrackedCall,
         outcome: &CallOutcome,
     ) -> Result<(), String> {
-        let until = |ttl_ms| earliest_expiry(cx, op.invoked_at, Duration::from_millis(ttl_ms));
+        let expiry_for = |ttl_ms| earliest_expiry(cx, op.invoked_at, Duration::from_millis(ttl_ms));
         match (&op.call, outcome) {
             (StoreCall::LeaseClaim { .. }, &CallOutcome::Lease { id, ttl_ms }) => {
                 let id = LeaseId::new(id);
                 self.check_ended(cx, op, id, "was granted again")?;
                 let claim = ClaimedLease {
-                    floor: op.floor,
+                    request_revision: op.min_revision,
                     confirmed_at: cx.now,
-                    alive_until: until(ttl_ms),
+                    alive_until: expiry_for(ttl_ms),
                 };
                 self.claims.insert(id, claim);
             }
             (StoreCall::LeaseKeepAlive { .. }, &CallOutcome::Lease { id, ttl_ms }) => {
                 if let Some(claim) = self.claims.get_mut(&LeaseId::new(id)) {
                     claim.confirmed_at = cx.now;
-                    claim.alive_until = claim.alive_until.max(until(ttl_ms));
+                    claim.alive_until = claim.alive_until.max(expiry_for(ttl_ms));
                 }
             }
             (
@@ -137,15 +137,15 @@ impl LeaseIdOracle {
         let claim = self.claims.get(&id)?;
         let is_guaranteed = claim.confirmed_at <= since
             && cx.now < claim.alive_until
-            && !self.may_be_broken(cx, id, claim);
+            && !self.may_be_revoked(cx, id, claim);
         is_guaranteed.then_some(claim.alive_until)
     }
 
-    fn may_be_broken(&self, cx: &OracleContext<'_>, id: LeaseId, claim: &ClaimedLease) -> bool {
+    fn may_be_revoked(&self, cx: &OracleContext<'_>, id: LeaseId, claim: &ClaimedLease) -> bool {
         let may_match_claim = |serial: &Serial| match cx.truth.written_at(*serial) {
-            Some(revision) => revision > claim.floor,
-            None => cx.truth.has_gap_after(claim.floor),
+            Some(revision) => revision > claim.request_revision,
+            None => cx.truth.has_gap_after(claim.request_revision),
         };
-        self.breaks.get(&id).is_some_and(|serials| serials.iter().any(may_match_claim))
+        self.revoke_conditions.get(&id).is_some_and(|serials| serials.iter().any(may_match_claim))
     }
 }

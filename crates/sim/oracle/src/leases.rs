@@ -28,7 +28,7 @@ const EXPIRY_SLACK: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct LeaseOracle {
     leases: BTreeMap<LeaseId, TrackedLease>,
-    names: BTreeMap<(ClientId, LeaseName), LeaseId>,
+    ids_by_name: BTreeMap<(ClientId, LeaseName), LeaseId>,
     /// The clients that believe they hold each lock.
     holders: BTreeMap<Key, Vec<LockHolder>>,
     /// The highest token issued for each lock.
@@ -36,7 +36,7 @@ pub(crate) struct LeaseOracle {
     /// For each `Lock` call, the highest token at its invocation and its lease.
     lock_calls: BTreeMap<OpId, (Revision, Option<LeaseId>)>,
     /// For each client and lock, the highest token that the client may have released.
-    released: BTreeMap<(ClientId, Key), Revision>,
+    released_tokens: BTreeMap<(ClientId, Key), Revision>,
     /// The time of the last leader change, which restarts every lease's TTL.
     leader_changed_at: Time,
 }
@@ -48,7 +48,7 @@ struct TrackedLease {
     /// The lease is guaranteed to live until this time.
     alive_until: Time,
     /// The last time that a renewal may have reached a member.
-    renewed: Time,
+    renewed_at: Time,
     ttl: Duration,
     /// Whether its client has requested the revocation.
     is_revoked: bool,
@@ -136,14 +136,14 @@ impl Oracle for LeaseOracle {
             let Some(lease) = lock.lease.and_then(|id| self.leases.get(&id)) else { continue };
             // The slowest clock lets a lease live longer.
             let lifetime_max = lease.ttl * 2 + EXPIRY_SLACK;
-            if lease.renewed.max(self.leader_changed_at) + lifetime_max < cx.now {
+            if lease.renewed_at.max(self.leader_changed_at) + lifetime_max < cx.now {
                 return Err(OracleError::client(
                     lease.client,
                     format!(
                         "{} still exists at {}, but its lease was last renewed at {}",
                         key_name(read.key),
                         cx.now,
-                        lease.renewed
+                        lease.renewed_at
                     ),
                 ));
             }
@@ -162,7 +162,7 @@ impl LeaseOracle {
             }
             StoreCall::Lock { key, lease, .. } => {
                 let token = self.tokens.get(&key).copied().unwrap_or_default();
-                let lease = self.names.get(&(client, lease)).copied();
+                let lease = self.ids_by_name.get(&(client, lease)).copied();
                 self.lock_calls.insert(id, (token, lease));
             }
             StoreCall::Unlock { key } => {
@@ -171,12 +171,12 @@ impl LeaseOracle {
                 }
                 // A delayed unlock may also release a later acquisition, so assume that it covers
                 // every token until its response arrives.
-                self.released.insert((client, LOCK_KEYS + key), Revision::new(u64::MAX));
+                self.released_tokens.insert((client, LOCK_KEYS + key), Revision::new(u64::MAX));
             }
             StoreCall::LeaseKeepAlive { lease } => {
-                let at = cx.now;
+                let now = cx.now;
                 if let Some(lease) = self.lease_mut(client, lease) {
-                    lease.renewed = lease.renewed.max(at);
+                    lease.renewed_at = lease.renewed_at.max(now);
                 }
             }
             _ => (),
@@ -196,36 +196,37 @@ impl LeaseOracle {
                 let lease = TrackedLease {
                     client: op.client,
                     alive_until: earliest_expiry(cx, op.invoked_at, ttl),
-                    renewed: cx.now,
+                    renewed_at: cx.now,
                     ttl,
                     is_revoked: false,
                 };
-                self.names.insert((op.client, *name), LeaseId::new(*id));
+                self.ids_by_name.insert((op.client, *name), LeaseId::new(*id));
                 self.leases.insert(LeaseId::new(*id), lease);
             }
             (StoreCall::LeaseKeepAlive { lease: name }, CallOutcome::Lease { id, ttl_ms }) => {
                 let ttl = Duration::from_millis(*ttl_ms);
-                let until = earliest_expiry(cx, op.invoked_at, ttl);
-                let is_same_lease = self.names.get(&(op.client, *name)) == Some(&LeaseId::new(*id));
+                let expiry = earliest_expiry(cx, op.invoked_at, ttl);
+                let is_same_lease =
+                    self.ids_by_name.get(&(op.client, *name)) == Some(&LeaseId::new(*id));
                 if let Some(lease) =
                     self.leases.get_mut(&LeaseId::new(*id)).filter(|_| is_same_lease)
                 {
-                    lease.alive_until = lease.alive_until.max(until);
-                    lease.renewed = lease.renewed.max(cx.now);
+                    lease.alive_until = lease.alive_until.max(expiry);
+                    lease.renewed_at = lease.renewed_at.max(cx.now);
                 }
             }
             (StoreCall::LeaseKeepAlive { lease }, _) => {
                 // A retry may have arrived at any time until now.
-                let at = cx.now;
+                let now = cx.now;
                 if let Some(lease) = self.lease_mut(op.client, *lease) {
-                    lease.renewed = lease.renewed.max(at);
+                    lease.renewed_at = lease.renewed_at.max(now);
                 }
             }
             (StoreCall::Unlock { key }, CallOutcome::Written { revision, .. }) => {
-                self.released.insert((op.client, LOCK_KEYS + key), *revision);
+                self.released_tokens.insert((op.client, LOCK_KEYS + key), *revision);
             }
             (StoreCall::Unlock { key }, CallOutcome::Failed(_)) => {
-                self.released.insert((op.client, LOCK_KEYS + key), cx.truth.newest());
+                self.released_tokens.insert((op.client, LOCK_KEYS + key), cx.truth.newest());
             }
             (
                 StoreCall::Lock { key, .. },
@@ -246,12 +247,15 @@ impl LeaseOracle {
         key: Key,
         token: Revision,
     ) -> Result<(), OracleError> {
-        let (before, lease) = self.lock_calls.remove(&id).unwrap_or_default();
+        let (previous_token, lease) = self.lock_calls.remove(&id).unwrap_or_default();
         let (client, name) = (op.client, key_name(LOCK_KEYS + key));
-        if token <= before {
+        if token <= previous_token {
             return Err(OracleError::client(
                 client,
-                format!("c{client} got {name} with token {token}, but {before} was already issued"),
+                format!(
+                    "c{client} got {name} with token {token}, but {previous_token} was already \
+                     issued"
+                ),
             ));
         }
         let newest = self.tokens.entry(key).or_default();
@@ -261,13 +265,13 @@ impl LeaseOracle {
             let lease = holder.lease.and_then(|id| leases.get(&id));
             lease.is_some_and(|lease| !lease.is_revoked && lease.alive_until > cx.now)
         };
-        let new = LockHolder { client, lease, token };
+        let new_holder = LockHolder { client, lease, token };
         let holders = self.holders.entry(key).or_default();
         holders.retain(|holder| has_live_lease(holder));
         let other = holders.iter().find(|holder| holder.client != client).copied();
         holders.retain(|holder| holder.client != client);
-        holders.push(new);
-        match other.filter(|_| has_live_lease(&new)) {
+        holders.push(new_holder);
+        match other.filter(|_| has_live_lease(&new_holder)) {
             None => Ok(()),
             Some(other) => Err(OracleError::client(
                 client,
@@ -280,21 +284,23 @@ impl LeaseOracle {
     }
 
     fn has_released(&self, client: ClientId, key: Key, token: Revision) -> bool {
-        self.released.get(&(client, key)).is_some_and(|until| token <= *until)
+        self.released_tokens
+            .get(&(client, key))
+            .is_some_and(|released_token| token <= *released_token)
     }
 
     fn lease_mut(&mut self, client: ClientId, name: LeaseName) -> Option<&mut TrackedLease> {
-        let id = self.names.get(&(client, name))?;
+        let id = self.ids_by_name.get(&(client, name))?;
         self.leases.get_mut(id)
     }
 }
 
 /// Returns the earliest time at which a lease may expire if its renewal was sent at `sent`.
-pub(crate) fn earliest_expiry(cx: &OracleContext<'_>, sent: Time, ttl: Duration) -> Time {
-    let fastest = cx.script.clock.rate_ppm.iter().copied().max().unwrap_or(0).max(0);
-    let rate = 1_000_000 + u64::from(fastest.unsigned_abs());
+pub(crate) fn earliest_expiry(cx: &OracleContext<'_>, sent_at: Time, ttl: Duration) -> Time {
+    let max_drift_ppm = cx.script.clock.rate_ppm.iter().copied().max().unwrap_or(0).max(0);
+    let rate = 1_000_000 + u64::from(max_drift_ppm.unsigned_abs());
     let nanos = u128::from(u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX)) * 1_000_000;
     let nanos = u64::try_from(nanos / u128::from(rate)).unwrap_or(u64::MAX);
     // Timers count in whole milliseconds.
-    sent + Duration::from_nanos(nanos.saturating_sub(1_000_000))
+    sent_at + Duration::from_nanos(nanos.saturating_sub(1_000_000))
 }

@@ -20,7 +20,7 @@ use synod_record::{
     CallOutcome, ClientId, Key, LOCK_KEYS, Observation, OpId, Serial, StoreCall, key_name,
 };
 
-use crate::calls::deleted_by;
+use crate::calls::deleted_keys;
 use crate::linearizability::search::{SearchOutcome, search};
 use crate::oracle::{Oracle, OracleContext, OracleError};
 
@@ -61,7 +61,7 @@ pub fn check_linearizable(steps: &[RegisterStep], visits_max: u64) -> Result<boo
     match search(&steps, visits_max) {
         SearchOutcome::Linearizable => Ok(true),
         SearchOutcome::Unknown => Ok(false),
-        SearchOutcome::Violation { stuck } => Err(steps[stuck]),
+        SearchOutcome::Violation { blocking_step } => Err(steps[blocking_step]),
     }
 }
 
@@ -71,11 +71,11 @@ pub(crate) struct LinearizabilityOracle {
     /// Configurations that the search may visit per key before it gives up; zero for no check.
     visits_max: u64,
     keys: BTreeMap<Key, Vec<RegisterStep>>,
-    open: BTreeMap<OpId, u64>,
-    events: u64,
+    in_flight: BTreeMap<OpId, u64>,
+    event_count: u64,
     /// The number of keys checked. `unknown` counts the inconclusive ones.
-    pub(crate) checked: u64,
-    pub(crate) unknown: u64,
+    pub(crate) checked_keys: u64,
+    pub(crate) inconclusive_keys: u64,
 }
 
 impl LinearizabilityOracle {
@@ -83,18 +83,20 @@ impl LinearizabilityOracle {
         Self {
             visits_max,
             keys: BTreeMap::new(),
-            open: BTreeMap::new(),
-            events: 0,
-            checked: 0,
-            unknown: 0,
+            in_flight: BTreeMap::new(),
+            event_count: 0,
+            checked_keys: 0,
+            inconclusive_keys: 0,
         }
     }
 
-    fn add(&mut self, cx: &OracleContext<'_>, id: OpId, outcome: &CallOutcome) {
-        let (Some(op), Some(invoked)) = (cx.calls.get(id), self.open.remove(&id)) else { return };
-        self.events += 1;
+    fn record_call(&mut self, cx: &OracleContext<'_>, id: OpId, outcome: &CallOutcome) {
+        let (Some(op), Some(invoked)) = (cx.calls.get(id), self.in_flight.remove(&id)) else {
+            return;
+        };
+        self.event_count += 1;
         let is_known = !matches!(outcome, CallOutcome::Unknown);
-        let returned = if is_known { self.events } else { u64::MAX };
+        let returned = if is_known { self.event_count } else { u64::MAX };
         let mut push = |key: Key, effect: RegisterEffect| {
             let step = RegisterStep { client: op.client, op: id, effect, invoked, returned };
             self.keys.entry(key).or_default().push(step);
@@ -123,7 +125,7 @@ impl LinearizabilityOracle {
                 } else {
                     RegisterEffect::Write(None)
                 };
-                deleted_by(&op.call).for_each(|key| push(key, effect));
+                deleted_keys(&op.call).for_each(|key| push(key, effect));
             }
             (StoreCall::CompareAndPut { key, serial }, CallOutcome::Unknown) => {
                 push(*key, RegisterEffect::MaybeSwap { from: expected, to: *serial });
@@ -148,15 +150,17 @@ impl LinearizabilityOracle {
     }
 
     /// Records a `GetAll` as a read of every key that it could have seen.
-    fn add_read_of_all(
+    fn record_get_all(
         &mut self,
         cx: &OracleContext<'_>,
         id: OpId,
         reads: &[synod_record::KeyRead],
     ) {
-        let (Some(op), Some(invoked)) = (cx.calls.get(id), self.open.remove(&id)) else { return };
-        self.events += 1;
-        let (client, returned) = (op.client, self.events);
+        let (Some(op), Some(invoked)) = (cx.calls.get(id), self.in_flight.remove(&id)) else {
+            return;
+        };
+        self.event_count += 1;
+        let (client, returned) = (op.client, self.event_count);
         let read_keys = reads.iter().map(|read| read.key);
         let keys: BTreeSet<Key> = self.keys.keys().copied().chain(read_keys).collect();
         for key in keys.into_iter().filter(|key| *key < LOCK_KEYS) {
@@ -174,17 +178,17 @@ impl LinearizabilityOracle {
 
     /// Checks every key. Unfinished calls count as unknown.
     fn check_keys(&mut self, cx: &OracleContext<'_>) -> Result<(), OracleError> {
-        for id in self.open.keys().copied().collect::<Vec<_>>() {
-            self.add(cx, id, &CallOutcome::Unknown);
+        for id in self.in_flight.keys().copied().collect::<Vec<_>>() {
+            self.record_call(cx, id, &CallOutcome::Unknown);
         }
         for (key, steps) in &self.keys {
             let steps = relevant_steps(steps);
-            self.checked += 1;
+            self.checked_keys += 1;
             match search(&steps, self.visits_max) {
                 SearchOutcome::Linearizable => (),
-                SearchOutcome::Unknown => self.unknown += 1,
-                SearchOutcome::Violation { stuck } => {
-                    let step = steps[stuck];
+                SearchOutcome::Unknown => self.inconclusive_keys += 1,
+                SearchOutcome::Violation { blocking_step } => {
+                    let step = steps[blocking_step];
                     return Err(OracleError::client(
                         step.client,
                         format!(
@@ -217,15 +221,15 @@ impl Oracle for LinearizabilityOracle {
         }
         match observation {
             Observation::Invoked { op, .. } => {
-                self.events += 1;
-                self.open.insert(*op, self.events);
+                self.event_count += 1;
+                self.in_flight.insert(*op, self.event_count);
             }
             Observation::Returned { op, outcome: CallOutcome::Seen { reads, .. }, .. }
-                if is_read_of_all(cx, *op) =>
+                if is_linearizable_get_all(cx, *op) =>
             {
-                self.add_read_of_all(cx, *op, reads);
+                self.record_get_all(cx, *op, reads);
             }
-            Observation::Returned { op, outcome, .. } => self.add(cx, *op, outcome),
+            Observation::Returned { op, outcome, .. } => self.record_call(cx, *op, outcome),
             _ => (),
         }
         Ok(())
@@ -240,7 +244,7 @@ impl Oracle for LinearizabilityOracle {
     }
 }
 
-fn is_read_of_all(cx: &OracleContext<'_>, id: OpId) -> bool {
+fn is_linearizable_get_all(cx: &OracleContext<'_>, id: OpId) -> bool {
     let call = cx.calls.get(id).map(|op| &op.call);
     matches!(call, Some(StoreCall::GetAll { linearizable: true }))
 }

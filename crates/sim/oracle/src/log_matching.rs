@@ -23,10 +23,10 @@ pub(crate) struct LogMatchingOracle {
 #[derive(Clone, Copy, Debug)]
 struct ObservedEntry {
     term: Term,
-    content: u64,
+    content_hash: u64,
     /// The term of the entry before; `None` when it was not in memory.
-    previous: Option<Term>,
-    by: MemberId,
+    previous_term: Option<Term>,
+    first_holder: MemberId,
     /// The generation in which member `by` had the entry.
     generation: u32,
     /// Whether another member has had the entry too.
@@ -55,13 +55,13 @@ impl Oracle for LogMatchingOracle {
                 before.last.index
             }
             Some(before) => before.commit,
-            None => LogIndex::new(state.first_kept.get().saturating_sub(1)),
+            None => LogIndex::new(state.first_retained.get().saturating_sub(1)),
         };
         while index < state.last.index {
-            let previous = log.position_of(index).map(|position| position.term);
+            let previous_term = log.position_of(index).map(|position| position.term);
             index = index.next();
             let Some(entry) = log.entry(index) else { continue };
-            self.compare(view.member, entry, previous)?;
+            self.compare(view.member, entry, previous_term)?;
         }
         Ok(())
     }
@@ -72,37 +72,43 @@ impl LogMatchingOracle {
         &mut self,
         member: MemberId,
         entry: EntrySummary,
-        previous: Option<Term>,
+        previous_term: Option<Term>,
     ) -> Result<(), OracleError> {
-        let EntrySummary { position, content_hash: content, .. } = entry;
+        let EntrySummary { position, content_hash, .. } = entry;
         let index = usize::try_from(position.index.get()).expect("log index fits in usize");
         if self.seen.len() <= index {
             self.seen.resize(index + 1, Vec::new());
         }
         let generation = self.generations.get(&member).copied().unwrap_or_default();
         let term = position.term;
-        let new =
-            ObservedEntry { term, content, previous, by: member, generation, is_shared: false };
+        let new = ObservedEntry {
+            term,
+            content_hash,
+            previous_term,
+            first_holder: member,
+            generation,
+            is_shared: false,
+        };
         let Some(known) = self.seen[index].iter_mut().find(|known| known.term == position.term)
         else {
             self.seen[index].push(new);
             return Ok(());
         };
-        if known.by == member && known.generation != generation && !known.is_shared {
+        if known.first_holder == member && known.generation != generation && !known.is_shared {
             // A sole voter may lead the same term again if it crashed before the term and entry
             // were durable. No other node has seen the old entry then.
             *known = new;
             return Ok(());
         }
-        known.is_shared |= known.by != member;
-        let (first, second) = (member_name(known.by), member_name(member));
-        if known.content != content {
+        known.is_shared |= known.first_holder != member;
+        let (first, second) = (member_name(known.first_holder), member_name(member));
+        if known.content_hash != content_hash {
             let message = format!("{first} and {second} have different entries {position}");
-            return Err(OracleError::members(known.by, member, message));
+            return Err(OracleError::members(known.first_holder, member, message));
         }
-        match (known.previous, previous) {
+        match (known.previous_term, previous_term) {
             (Some(a), Some(b)) if a != b => Err(OracleError::members(
-                known.by,
+                known.first_holder,
                 member,
                 format!(
                     "{first} has entry {position} after one of term {a}, {second} after one of \
@@ -110,7 +116,7 @@ impl LogMatchingOracle {
                 ),
             )),
             (None, Some(_)) => {
-                known.previous = previous;
+                known.previous_term = previous_term;
                 Ok(())
             }
             _ => Ok(()),

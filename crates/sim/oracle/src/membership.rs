@@ -26,7 +26,7 @@ impl Oracle for MembershipChangeOracle {
             self.pending.remove(&member);
             return Ok(());
         }
-        let committed = cx.cluster.committed.max(state.commit);
+        let committed = cx.cluster.max_commit_index.max(state.commit);
         if view.became_leader() {
             self.pending.remove(&member);
         }

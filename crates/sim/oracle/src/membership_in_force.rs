@@ -34,7 +34,7 @@ impl Oracle for MembershipInForceOracle {
         let Observation::Released { from, to, message } = *observation else { return Ok(()) };
         let MessageBody::SnapshotChunk { snapshot, .. } = &message.body else { return Ok(()) };
         let (position, sent) = (snapshot.position, &snapshot.membership);
-        match self.committed(cx, position.index) {
+        match self.committed_membership(cx, position.index) {
             Some(expected) if expected != sent => {
                 let (name, sent, expected) =
                     (member_name(from), describe_membership(sent), describe_membership(expected));
@@ -61,7 +61,8 @@ impl Oracle for MembershipInForceOracle {
         let tracked = cx.cluster.get(member);
         let has_changed = tracked.is_none_or(|tracked| tracked.membership != *found)
             || view.before.is_none_or(|before| before.snapshot != state.snapshot);
-        let Some(expected) = has_changed.then(|| self.expected(cx, view)).flatten() else {
+        let Some(expected) = has_changed.then(|| self.expected_membership(cx, view)).flatten()
+        else {
             return Ok(());
         };
         if expected == found {
@@ -83,7 +84,7 @@ impl MembershipInForceOracle {
                 before.last.index
             }
             Some(before) => before.commit,
-            None => LogIndex::new(state.first_kept.get().saturating_sub(1)),
+            None => LogIndex::new(state.first_retained.get().saturating_sub(1)),
         };
         while index < state.last.index {
             index = index.next();
@@ -97,14 +98,14 @@ impl MembershipInForceOracle {
     }
 
     /// Returns the membership that the member must use, if known.
-    fn expected<'a>(
+    fn expected_membership<'a>(
         &'a self,
         cx: &OracleContext<'_>,
         view: &'a MemberView<'_>,
     ) -> Option<&'a Membership> {
         let (state, log) = (view.state, view.log);
         let mut index = state.last.index;
-        while index >= state.first_kept && index > LogIndex::ZERO {
+        while index >= state.first_retained && index > LogIndex::ZERO {
             if let Some(change) = log.membership_change(index) {
                 return Some(change);
             }
@@ -115,13 +116,15 @@ impl MembershipInForceOracle {
             return None;
         }
         // Earlier entries are no longer in memory, so they are committed.
-        self.committed(cx, index)
+        self.committed_membership(cx, index)
     }
 
     /// Returns the committed membership as of `index`, if known.
-    fn committed(&self, cx: &OracleContext<'_>, index: LogIndex) -> Option<&Membership> {
-        for ((at, term), change) in self.changes.range(..=(index, Term::new(u64::MAX))).rev() {
-            if cx.cluster.slot(*at)?.term == *term {
+    fn committed_membership(&self, cx: &OracleContext<'_>, index: LogIndex) -> Option<&Membership> {
+        for ((change_index, term), change) in
+            self.changes.range(..=(index, Term::new(u64::MAX))).rev()
+        {
+            if cx.cluster.slot(*change_index)?.term == *term {
                 return Some(change);
             }
         }

@@ -39,36 +39,36 @@ impl Oracle for MonotoneOracle {
     }
 }
 
-fn check_running(before: &RaftSummary, now: &RaftSummary) -> Option<String> {
-    if now.term < before.term {
-        return Some(format!("the term fell from {} to {}", before.term, now.term));
+fn check_running(before: &RaftSummary, current: &RaftSummary) -> Option<String> {
+    if current.term < before.term {
+        return Some(format!("the term fell from {} to {}", before.term, current.term));
     }
-    if now.term == before.term && before.vote.is_some() && now.vote != before.vote {
-        return Some(format!("the vote in term {} changed", now.term));
+    if current.term == before.term && before.vote.is_some() && current.vote != before.vote {
+        return Some(format!("the vote in term {} changed", current.term));
     }
-    if now.commit < before.commit {
-        return Some(format!("the commit index fell from {} to {}", before.commit, now.commit));
+    if current.commit < before.commit {
+        return Some(format!("the commit index fell from {} to {}", before.commit, current.commit));
     }
-    if now.applied.index < before.applied.index {
-        let (before, now) = (before.applied, now.applied);
-        return Some(format!("the applied entry fell from {before} to {now}"));
+    if current.applied.index < before.applied.index {
+        let (before, current) = (before.applied, current.applied);
+        return Some(format!("the applied entry fell from {before} to {current}"));
     }
     None
 }
 
 fn check_restarted(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String> {
-    let (now, HardState { term, vote }) = (view.state, shadow.durable.hard_state);
-    if now.term < term {
-        return Some(format!("it restarted in term {}, but term {term} was durable", now.term));
+    let (current, HardState { term, vote }) = (view.state, shadow.durable.hard_state);
+    if current.term < term {
+        return Some(format!("it restarted in term {}, but term {term} was durable", current.term));
     }
-    if now.term == term && vote.is_some() && now.vote != vote {
+    if current.term == term && vote.is_some() && current.vote != vote {
         return Some(format!("its durable vote in term {term} changed with the restart"));
     }
-    let marker = shadow.durable.marker;
-    if !view.is_damaged && now.applied.index < marker.index {
+    let marker = shadow.durable.snapshot_marker;
+    if !view.is_damaged && current.applied.index < marker.index {
         return Some(format!(
             "it restarted from entry {}, but a snapshot of entry {marker} was durable",
-            now.applied
+            current.applied
         ));
     }
     None

@@ -172,7 +172,7 @@ pub struct Oracles {
     truth: GroundTruth,
     records: RecordHistory,
     cluster: ClusterTracker,
-    all: OracleSet,
+    oracle_set: OracleSet,
 }
 
 impl Oracles {
@@ -184,7 +184,7 @@ impl Oracles {
 
     #[must_use]
     pub fn with_options(script: &Script, options: OracleOptions) -> Self {
-        let all = OracleSet {
+        let oracle_set = OracleSet {
             disk_order: DiskOrderOracle::default(),
             durability: DurabilityOracle,
             acknowledged: AcknowledgedOracle,
@@ -223,7 +223,7 @@ impl Oracles {
             truth: GroundTruth::default(),
             records: RecordHistory::default(),
             cluster: ClusterTracker::default(),
-            all,
+            oracle_set,
         }
     }
 
@@ -244,16 +244,16 @@ impl Oracles {
 
     /// Runs the final checks, after a run that had no violation.
     pub fn finish(&mut self, end: &EndState) -> OracleVerdict {
-        let (cx, all) = self.parts();
-        let violation = all.finish(&cx, end).err();
+        let (cx, oracle_set) = self.context_and_oracles();
+        let violation = oracle_set.finish(&cx, end).err();
         OracleVerdict {
             violation,
-            checked_partitions: self.all.linearizability.checked,
-            unknown_partitions: self.all.linearizability.unknown,
+            checked_partitions: self.oracle_set.linearizability.checked_keys,
+            unknown_partitions: self.oracle_set.linearizability.inconclusive_keys,
         }
     }
 
-    fn parts(&mut self) -> (OracleContext<'_>, &mut OracleSet) {
+    fn context_and_oracles(&mut self) -> (OracleContext<'_>, &mut OracleSet) {
         let cx = OracleContext {
             now: self.now,
             script: &self.script,
@@ -262,7 +262,7 @@ impl Oracles {
             records: &self.records,
             cluster: &self.cluster,
         };
-        (cx, &mut self.all)
+        (cx, &mut self.oracle_set)
     }
 
     fn on_started(&mut self, id: MemberId, replica: &Replica) -> Result<(), Violation> {
@@ -280,8 +280,8 @@ impl Oracles {
     ) -> Result<(), Violation> {
         let is_damaged = self.cluster.is_damaged(member);
         let view = MemberView { member, state: &state, before: None, is_damaged, log };
-        let (cx, all) = self.parts();
-        all.check_member(&cx, &view)?;
+        let (cx, oracle_set) = self.context_and_oracles();
+        oracle_set.check_member(&cx, &view)?;
         self.cluster.start(member, cluster, log, state);
         self.cluster.update(&view);
         Ok(())
@@ -307,8 +307,8 @@ impl Oracles {
         before: Option<&RaftSummary>,
     ) -> Result<(), Violation> {
         let view = MemberView { member, state, before, is_damaged: false, log };
-        let (cx, all) = self.parts();
-        all.check_member(&cx, &view)?;
+        let (cx, oracle_set) = self.context_and_oracles();
+        oracle_set.check_member(&cx, &view)?;
         self.cluster.update(&view);
         Ok(())
     }
@@ -329,9 +329,9 @@ impl Oracles {
         Ok(())
     }
 
-    fn on_written(&mut self, written: &RecordFrameWrite<'_>) -> Result<(), Violation> {
-        let (cx, all) = self.parts();
-        all.check_record(&cx, written)?;
+    fn on_record_written(&mut self, written: &RecordFrameWrite<'_>) -> Result<(), Violation> {
+        let (cx, oracle_set) = self.context_and_oracles();
+        oracle_set.check_record(&cx, written)?;
         if let Some(record) = written.record {
             self.records.push(record);
         }
@@ -339,8 +339,8 @@ impl Oracles {
     }
 
     fn record_revision(&mut self, change: RevisionChange) -> Result<(), Violation> {
-        let (cx, all) = self.parts();
-        all.check_revision(&cx, &change)?;
+        let (cx, oracle_set) = self.context_and_oracles();
+        oracle_set.check_revision(&cx, &change)?;
         self.truth.push(change);
         Ok(())
     }
@@ -362,7 +362,7 @@ impl Oracles {
     /// Applies an observation to the oracles' shared state.
     fn update_shared_state(&mut self, observation: &Observation<'_>) -> Result<(), Violation> {
         match *observation {
-            Observation::Copied { member } => self.cluster.copy(member),
+            Observation::Copied { member } => self.cluster.copy_disk(member),
             Observation::Crashed { member, is_damaged } => self.cluster.crash(member, is_damaged),
             Observation::DiskDone { member, lane, ticket } => {
                 self.cluster.on_job_done(member, lane, ticket).map_err(|misplaced| Violation {
@@ -390,7 +390,9 @@ impl Oracles {
             Observation::Started { member, replica } => self.on_started(member, replica)?,
             Observation::Stepped { member, replica, outputs } => {
                 self.on_stepped(member, replica)?;
-                for_each_written_frame(member, outputs, |written| self.on_written(&written))?;
+                for_each_written_frame(member, outputs, |written| {
+                    self.on_record_written(&written)
+                })?;
             }
             Observation::WatchBatch { events, revision, .. } => {
                 if !self.truth.is_authoritative() {
@@ -412,16 +414,16 @@ impl Observer for Oracles {
             _ if self.script.protocol == ConsensusProtocol::Paxos => return Ok(()),
             // Fast path: this is the most frequent observation, and only one oracle needs it.
             Observation::InputReceived { .. } => {
-                let (cx, all) = self.parts();
-                return all.roles.observe(&cx, observation).map_err(violation::<RoleOracle>);
+                let (cx, oracle_set) = self.context_and_oracles();
+                return oracle_set.roles.observe(&cx, observation).map_err(violation::<RoleOracle>);
             }
             Observation::Invoked { client, op, call } => {
                 self.calls.on_invoked(at, client, op, call);
             }
             _ => (),
         }
-        let (cx, all) = self.parts();
-        all.observe(&cx, observation)?;
+        let (cx, oracle_set) = self.context_and_oracles();
+        oracle_set.observe(&cx, observation)?;
         self.update_shared_state(observation)
     }
 }

@@ -21,17 +21,18 @@ impl Oracle for IndexOrderOracle {
         view: &MemberView<'_>,
     ) -> Result<(), OracleError> {
         let state = view.state;
-        let compacted = LogIndex::new(state.first_kept.get().saturating_sub(1));
+        let compacted = LogIndex::new(state.first_retained.get().saturating_sub(1));
         let constraints = [
             ("gone from memory", compacted, "applied", state.applied.index),
             ("in a snapshot", state.snapshot.index, "applied", state.applied.index),
             ("applied", state.applied.index, "committed", state.commit),
             ("committed", state.commit, "in the log", state.last.index),
         ];
-        for (lower, low, upper, high) in constraints {
+        for (low_label, low, high_label, high) in constraints {
             if low > high {
                 let name = member_name(view.member);
-                let message = format!("{name}: {lower} up to {low}, but {upper} only up to {high}");
+                let message =
+                    format!("{name}: {low_label} up to {low}, but {high_label} only up to {high}");
                 return Err(OracleError::member(view.member, message));
             }
         }

@@ -30,15 +30,21 @@ impl Oracle for RecordReadOracle {
         }
         let problem = match op.call {
             StoreCall::ReadBack { stream, linearizable, .. } => {
-                let floor = if linearizable { op.position } else { Position::ZERO };
-                check_backward(cx, op, cx.records.last(stream, floor), records, *next)
+                let min_position = if linearizable { op.min_position } else { Position::ZERO };
+                check_backward(
+                    cx,
+                    op,
+                    cx.records.last_in_stream(stream, min_position),
+                    records,
+                    *next,
+                )
             }
             StoreCall::ReadOn { linearizable, .. } => {
                 check_forward(op, linearizable, records, *next)
             }
             StoreCall::ReadStream { stream, linearizable, .. } => {
-                let floor = if linearizable { op.position } else { Position::ZERO };
-                check_stream(cx, op, (stream, floor), records, *next)
+                let min_position = if linearizable { op.min_position } else { Position::ZERO };
+                check_stream(cx, op, (stream, min_position), records, *next)
             }
             _ => None,
         };
@@ -53,7 +59,7 @@ fn check_forward(
     records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let mut last = op.streams.read_position;
+    let mut last = op.stream_cursors.read_position;
     for record in records {
         if record.position != last.next() {
             return Some(format!("read position {} after {last}", record.position));
@@ -63,8 +69,9 @@ fn check_forward(
     if next != last {
         return Some(format!("read up to {last}, but its cursor is {next}"));
     }
-    let is_short = records.is_empty() && linearizable && last < op.position;
-    is_short.then(|| format!("read nothing after {last}, but {} had been seen", op.position))
+    let misses_seen_records = records.is_empty() && linearizable && last < op.min_position;
+    misses_seen_records
+        .then(|| format!("read nothing after {last}, but {} had been seen", op.min_position))
 }
 
 /// Checks a forward read of one stream. It must not skip a record up to `next`, or be empty if the
@@ -72,19 +79,20 @@ fn check_forward(
 fn check_stream(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
-    (stream, floor): (Key, Position),
+    (stream, min_position): (Key, Position),
     records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let mut last = op.streams.forward;
+    let mut last = op.stream_cursors.forward;
     for record in records {
         if record.stream != stream || record.revision != last.next() {
             return Some(format!("read revision {} after {last}", record.revision));
         }
         last = record.revision;
     }
-    let until = if records.is_empty() { next.max(floor) } else { next };
-    let missed = cx.records.last(stream, until).filter(|record| record.revision > last)?;
+    let until = if records.is_empty() { next.max(min_position) } else { next };
+    let missed =
+        cx.records.last_in_stream(stream, until).filter(|record| record.revision > last)?;
     let (revision, position) = (missed.revision, missed.position);
     Some(format!(
         "read up to {last} with cursor {next}, but missed revision {revision} at position \
@@ -101,7 +109,7 @@ fn check_backward(
     records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let start = op.streams.backward;
+    let start = op.stream_cursors.backward;
     let first = records.first().map(|record| record.position);
     if start > Position::ZERO && first != Some(start) {
         return Some(format!("read {first:?}, but requested {start}"));

@@ -25,7 +25,7 @@ pub(crate) struct RecordFrameWrite<'a> {
 /// Every record, by position.
 #[derive(Debug, Default)]
 pub(crate) struct RecordHistory {
-    all: Vec<ObservedRecord>,
+    records: Vec<ObservedRecord>,
     streams: BTreeMap<Key, Vec<Position>>,
     /// The position of each append's first record.
     appends: BTreeMap<Serial, Position>,
@@ -33,11 +33,11 @@ pub(crate) struct RecordHistory {
 
 impl RecordHistory {
     pub(crate) fn newest(&self) -> Position {
-        Position::new(self.all.len() as u64)
+        Position::new(self.records.len() as u64)
     }
 
     pub(crate) fn get(&self, position: Position) -> Option<&ObservedRecord> {
-        self.all.get(usize::try_from(position.get()).ok()?.checked_sub(1)?)
+        self.records.get(usize::try_from(position.get()).ok()?.checked_sub(1)?)
     }
 
     pub(crate) fn first_of_append(&self, serial: Serial) -> Option<&ObservedRecord> {
@@ -45,7 +45,7 @@ impl RecordHistory {
     }
 
     /// Returns the stream's last record at or before `until`.
-    pub(crate) fn last(&self, stream: Key, until: Position) -> Option<&ObservedRecord> {
+    pub(crate) fn last_in_stream(&self, stream: Key, until: Position) -> Option<&ObservedRecord> {
         let positions = self.streams.get(&stream)?;
         let count = positions.partition_point(|position| *position <= until);
         self.get(*positions.get(count.checked_sub(1)?)?)
@@ -60,10 +60,10 @@ impl RecordHistory {
     pub(crate) fn between(&self, after: Position, until: Position) -> &[ObservedRecord] {
         let to_index = |position: Position| {
             usize::try_from(position.get())
-                .map_or(self.all.len(), |index| index.min(self.all.len()))
+                .map_or(self.records.len(), |index| index.min(self.records.len()))
         };
         let until = to_index(until);
-        &self.all[to_index(after).min(until)..until]
+        &self.records[to_index(after).min(until)..until]
     }
 
     /// Adds the record if it directly follows the newest one.
@@ -71,7 +71,7 @@ impl RecordHistory {
         if record.position == self.newest().next() {
             self.streams.entry(record.stream).or_default().push(record.position);
             self.appends.entry(record.serial).or_insert(record.position);
-            self.all.push(record);
+            self.records.push(record);
         }
     }
 }
@@ -90,9 +90,9 @@ pub(crate) fn for_each_written_frame(
         for op in ops {
             let DiskOp::Write { file, offset, bytes } = op else { continue };
             let FileName::Records { keyspace, first } = *file else { continue };
-            let stream = FrameCodec::records(keyspace, first);
+            let codec = FrameCodec::records(keyspace, first);
             let mut cursor = 0;
-            while let Ok(frame) = stream.decode(&bytes[cursor..], offset + cursor as u64) {
+            while let Ok(frame) = codec.decode(&bytes[cursor..], offset + cursor as u64) {
                 let record = match frame.head.kind {
                     FrameKind::Record => StoredRecord::decode(keyspace, frame.payload).ok(),
                     _ => None,

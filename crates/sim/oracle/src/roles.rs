@@ -82,7 +82,7 @@ impl RoleOracle {
         if before == role || role == RaftRole::Follower {
             return Ok(());
         }
-        let VoterStatus { is_sole_voter, has_vote } = voter_status();
+        let VoterStatus { is_sole_voter, is_voter } = voter_status();
         let is_valid = match (before, role) {
             (RaftRole::Follower | RaftRole::PreCandidate, RaftRole::PreCandidate)
             | (RaftRole::PreCandidate, RaftRole::Candidate)
@@ -95,7 +95,7 @@ impl RoleOracle {
             let message = format!("{name} went from {before:?} to {role:?} directly");
             return Err(OracleError::member(member, message));
         }
-        if !has_vote && role != RaftRole::Leader {
+        if !is_voter && role != RaftRole::Leader {
             let message = format!("{name} requests votes, but is not a voter");
             return Err(OracleError::member(member, message));
         }
@@ -106,7 +106,7 @@ impl RoleOracle {
 #[derive(Clone, Copy, Debug)]
 struct VoterStatus {
     is_sole_voter: bool,
-    has_vote: bool,
+    is_voter: bool,
 }
 
 /// Computes the status lazily, because it is only needed when a role changes.
@@ -115,9 +115,9 @@ fn voter_status(member: MemberId, replica: &Replica) -> impl FnOnce() -> VoterSt
         let membership = replica.raft().membership();
         let is_only = |voters: &[MemberId]| voters.iter().all(|voter| *voter == member);
         let is_sole_voter = is_only(membership.voters()) && is_only(membership.outgoing());
-        let has_vote =
+        let is_voter =
             membership.is_voter(member) || replica.raft().committed_membership().is_voter(member);
-        VoterStatus { is_sole_voter, has_vote }
+        VoterStatus { is_sole_voter, is_voter }
     }
 }
 
@@ -125,16 +125,18 @@ fn voter_status(member: MemberId, replica: &Replica) -> impl FnOnce() -> VoterSt
 mod tests {
     use super::*;
 
-    const ONE: MemberId = MemberId::new(1);
+    const MEMBER: MemberId = MemberId::new(1);
 
     fn accepts_roles(roles: &[RaftRole], is_transfer_target: bool, is_sole_voter: bool) -> bool {
         let mut oracle = RoleOracle::default();
-        let voter_status = || VoterStatus { is_sole_voter, has_vote: true };
-        oracle.on_role(ONE, RaftRole::Follower, voter_status).expect("members start as followers");
+        let voter_status = || VoterStatus { is_sole_voter, is_voter: true };
+        oracle
+            .on_role(MEMBER, RaftRole::Follower, voter_status)
+            .expect("members start as followers");
         if is_transfer_target {
-            oracle.on_transfer(ONE);
+            oracle.on_transfer(MEMBER);
         }
-        roles.iter().all(|role| oracle.on_role(ONE, *role, voter_status).is_ok())
+        roles.iter().all(|role| oracle.on_role(MEMBER, *role, voter_status).is_ok())
     }
 
     #[test]
@@ -152,13 +154,13 @@ mod tests {
 
     #[test]
     fn non_voter_must_not_campaign() {
-        let check = |has_vote: bool| {
+        let check = |is_voter: bool| {
             let mut oracle = RoleOracle::default();
-            let voter_status = || VoterStatus { is_sole_voter: false, has_vote };
+            let voter_status = || VoterStatus { is_sole_voter: false, is_voter };
             oracle
-                .on_role(ONE, RaftRole::Follower, voter_status)
+                .on_role(MEMBER, RaftRole::Follower, voter_status)
                 .expect("members start as followers");
-            oracle.on_role(ONE, RaftRole::PreCandidate, voter_status)
+            oracle.on_role(MEMBER, RaftRole::PreCandidate, voter_status)
         };
         assert!(check(true).is_ok());
         assert!(check(false).is_err());

@@ -25,7 +25,7 @@ use crate::truth::{KeyChange, RevisionChange};
 
 #[derive(Debug, Default)]
 pub(crate) struct SerialOracle {
-    deleted: BTreeMap<Key, u64>,
+    applied_deletes: BTreeMap<Key, u64>,
 }
 
 impl Oracle for SerialOracle {
@@ -78,15 +78,15 @@ impl SerialOracle {
         if event.key >= LOCK_KEYS {
             return Ok(());
         }
-        let deleted = self.deleted.entry(event.key).or_default();
+        let deleted = self.applied_deletes.entry(event.key).or_default();
         *deleted += 1;
-        if *deleted > cx.calls.deletes(event.key) {
+        if *deleted > cx.calls.delete_count(event.key) {
             return Err(OracleError::global(format!(
                 "{} was deleted at revision {}, its deletion number {deleted}, with only {} \
                  deletes requested",
                 key_name(event.key),
                 change.revision,
-                cx.calls.deletes(event.key),
+                cx.calls.delete_count(event.key),
             )));
         }
         Ok(())
@@ -123,8 +123,8 @@ fn check_put(
         Some(CallEnd::Completed(reported)) if reported != revision => {
             fail(&format!("the response reported revision {reported}"))
         }
-        _ if revision <= op.floor => {
-            fail(&format!("invoked only after revision {} had been seen", op.floor))
+        _ if revision <= op.min_revision => {
+            fail(&format!("invoked only after revision {} had been seen", op.min_revision))
         }
         _ => Ok(()),
     }
@@ -163,9 +163,9 @@ fn check_read(
         }
         _ => return fail(String::from("the call is not a read")),
     };
-    if linearizable && revision < op.floor {
-        let floor = op.floor;
-        return fail(format!("stale, revision {floor} had been seen before the call"));
+    if linearizable && revision < op.min_revision {
+        let min_revision = op.min_revision;
+        return fail(format!("stale, revision {min_revision} had been seen before the call"));
     }
     // The span oracle checks the results of span reads.
     if !is_checkable(cx, op, revision)? || matches!(op.call, StoreCall::GetSpan { .. }) {
@@ -173,7 +173,7 @@ fn check_read(
     }
     let truth: Vec<KeyRead> = match key {
         Some(key) => cx.truth.get(key, revision).into_iter().collect(),
-        None => cx.truth.state(revision).collect(),
+        None => cx.truth.keys_at(revision).collect(),
     };
     let mut reads = reads.to_vec();
     reads.sort_unstable_by_key(|read| read.key);
@@ -191,7 +191,7 @@ fn is_checkable(
     op: &TrackedCall,
     revision: Revision,
 ) -> Result<bool, OracleError> {
-    if cx.truth.knows(revision) {
+    if cx.truth.is_known(revision) {
         return Ok(true);
     }
     if revision > cx.truth.newest() && cx.truth.is_authoritative() {
@@ -224,9 +224,9 @@ fn check_write(
     if matches!(op.call, StoreCall::Compact { .. } | StoreCall::Watch { .. }) {
         return Ok(());
     }
-    if revision < op.floor {
-        let floor = op.floor;
-        return fail(format!("stale, revision {floor} had been seen before the call"));
+    if revision < op.min_revision {
+        let min_revision = op.min_revision;
+        return fail(format!("stale, revision {min_revision} had been seen before the call"));
     }
     if !is_checkable(cx, op, revision)? {
         return Ok(());
@@ -289,7 +289,7 @@ fn check_condition(
         StoreCall::Lock { key, .. } => (LOCK_KEYS + key, None),
         _ => return Ok(()),
     };
-    if !cx.truth.knows(before) {
+    if !cx.truth.is_known(before) {
         return Ok(());
     }
     let truth = cx.truth.get(key, before);

@@ -23,11 +23,11 @@ pub(crate) enum ShadowRecord {
     Entry(LogPosition),
     HardState(HardState),
     /// The log is truncated or reset to this position.
-    Last(LogPosition),
+    Truncate(LogPosition),
     /// A snapshot up to here is durable.
-    Marker(LogPosition),
+    SnapshotMarker(LogPosition),
     /// Entries up to here may be lost.
-    Unknown(LogPosition),
+    MaybeLost(LogPosition),
 }
 
 /// The state that results from a sequence of records.
@@ -38,8 +38,8 @@ pub(crate) struct ShadowLog {
     pub(crate) base: LogPosition,
     /// The terms of the entries after `base`.
     terms: Vec<Term>,
-    pub(crate) marker: LogPosition,
-    pub(crate) unknown: LogPosition,
+    pub(crate) snapshot_marker: LogPosition,
+    pub(crate) lost_up_to: LogPosition,
 }
 
 /// A disk operation that affects durability.
@@ -113,7 +113,7 @@ impl ShadowLog {
         entry.index < self.base.index
             || entry.index == self.base.index && self.term_at(entry.index).is_none()
             || self.term_at(entry.index) == Some(entry.term)
-            || self.unknown >= entry
+            || self.lost_up_to >= entry
     }
 
     /// Applies a record.
@@ -137,9 +137,11 @@ impl ShadowLog {
                 }
             }
             ShadowRecord::HardState(state) => self.hard_state = state,
-            ShadowRecord::Last(last) => self.truncate(last),
-            ShadowRecord::Marker(position) => self.marker = self.marker.max(position),
-            ShadowRecord::Unknown(position) => self.unknown = position,
+            ShadowRecord::Truncate(last) => self.truncate(last),
+            ShadowRecord::SnapshotMarker(position) => {
+                self.snapshot_marker = self.snapshot_marker.max(position)
+            }
+            ShadowRecord::MaybeLost(position) => self.lost_up_to = position,
         }
         Ok(())
     }
@@ -164,7 +166,7 @@ impl ShadowDisk {
     pub(crate) fn issue_log(&mut self, job: &DiskJob) {
         let steps = self.decode_job(job);
         for step in &steps {
-            if let ShadowStep::Write(_, ShadowRecord::Last(last)) = step {
+            if let ShadowStep::Write(_, ShadowRecord::Truncate(last)) = step {
                 // Later entries were truncated on purpose.
                 if self.acked.index > last.index {
                     self.acked = *last;
@@ -229,18 +231,18 @@ impl ShadowDisk {
     /// Returns the last entry that a starting member may rely on: it is durable or followed by a
     /// later segment. A segment is created only after its predecessor is synced, even if that job
     /// never completes.
-    pub(crate) fn sealed_last(&self) -> LogPosition {
-        let mut image = self.durable.clone();
-        let mut sealed = image.last();
-        let mut newest = None;
+    pub(crate) fn last_sealed_entry(&self) -> LogPosition {
+        let mut log = self.durable.clone();
+        let mut sealed = log.last();
+        let mut newest_segment = None;
         for (segment, record) in self.in_flight_records() {
-            let is_later = newest.is_some_and(|newest| segment > newest);
-            if is_later && image.last_index() > sealed.index {
-                sealed = image.last();
+            let is_later = newest_segment.is_some_and(|newest_segment| segment > newest_segment);
+            if is_later && log.last_index() > sealed.index {
+                sealed = log.last();
             }
-            newest = newest.max(Some(segment));
+            newest_segment = newest_segment.max(Some(segment));
             // The order of records is checked when they become durable.
-            let _: Result<(), EntryBeforeTermError> = image.apply(record);
+            let _: Result<(), EntryBeforeTermError> = log.apply(record);
         }
         sealed
     }
@@ -248,21 +250,21 @@ impl ShadowDisk {
     /// Returns the earliest log end that a restart may recover, since in-flight truncations may
     /// have reached the disk.
     pub(crate) fn min_recoverable_last(&self) -> LogPosition {
-        let mut least = self.durable.last();
+        let mut min_last = self.durable.last();
         for (_, record) in self.in_flight_records() {
-            if let ShadowRecord::Last(last) = record
-                && last.index < least.index
+            if let ShadowRecord::Truncate(last) = record
+                && last.index < min_last.index
             {
-                least = last;
+                min_last = last;
             }
         }
-        least
+        min_last
     }
 
     /// Returns whether a record that clears the unknown marker is in flight.
-    pub(crate) fn may_clear_unknown(&self) -> bool {
+    pub(crate) fn may_clear_lost_marker(&self) -> bool {
         self.in_flight_records()
-            .any(|(_, record)| record == ShadowRecord::Unknown(LogPosition::ZERO))
+            .any(|(_, record)| record == ShadowRecord::MaybeLost(LogPosition::ZERO))
     }
 
     /// Handles an undamaged restart. Keeps the prefix of in-flight records that matches the
@@ -274,31 +276,31 @@ impl ShadowDisk {
     ) {
         let records: Vec<(u64, ShadowRecord)> = self.in_flight_records().collect();
         self.clear_jobs();
-        let mut image = self.durable.clone();
-        let agrees = |image: &ShadowLog| {
-            let last = image.last();
+        let mut log = self.durable.clone();
+        let matches_recovered = |log: &ShadowLog| {
+            let last = log.last();
             last.index <= state.last.index
                 && position_at(last.index).is_none_or(|position| position == last)
-                && may_become(image.hard_state, state.hard_state)
+                && is_valid_transition(log.hard_state, state.hard_state)
         };
-        let (mut best, mut end) = (0, LogIndex::ZERO);
-        if agrees(&image) {
-            end = image.last_index();
+        let (mut prefix_len, mut prefix_last_index) = (0, LogIndex::ZERO);
+        if matches_recovered(&log) {
+            prefix_last_index = log.last_index();
         }
         for (count, (_, record)) in (1..).zip(&records) {
             // The order of records is checked when they become durable.
-            let _: Result<(), EntryBeforeTermError> = image.apply(*record);
+            let _: Result<(), EntryBeforeTermError> = log.apply(*record);
             // A matching but shorter log means that a truncation did not reach the disk.
-            if agrees(&image) && image.last_index() >= end {
-                (best, end) = (count, image.last_index());
+            if matches_recovered(&log) && log.last_index() >= prefix_last_index {
+                (prefix_len, prefix_last_index) = (count, log.last_index());
             }
         }
         self.recovered = records;
-        self.recovered.truncate(best);
-        if state.base.index > end {
+        self.recovered.truncate(prefix_len);
+        if state.base.index > prefix_last_index {
             // An in-flight snapshot rename took effect, and the snapshot is ahead of the log.
-            let newest = self.recovered.last().map_or(0, |(segment, _)| *segment);
-            self.recovered.push((newest, ShadowRecord::Last(state.base)));
+            let newest_segment = self.recovered.last().map_or(0, |(segment, _)| *segment);
+            self.recovered.push((newest_segment, ShadowRecord::Truncate(state.base)));
         }
         if !self.snapshots.contains(&state.base.index) {
             self.unsynced_renames.push(state.base.index);
@@ -324,9 +326,9 @@ impl ShadowDisk {
             self.durable.terms.push(position.term);
         }
         self.durable.hard_state = state.hard_state;
-        self.durable.unknown = state.unknown;
+        self.durable.lost_up_to = state.lost_up_to;
         // A newer snapshot may have been damaged.
-        self.durable.marker = state.base;
+        self.durable.snapshot_marker = state.base;
         self.snapshots.insert(state.base.index);
         self.record_vote();
     }
@@ -390,11 +392,11 @@ impl ShadowDisk {
             match op {
                 DiskOp::Write { file, offset, bytes } => {
                     if let (Some(segment), Some(cluster)) = (segment_of(*file), self.cluster) {
-                        let stream = FrameCodec::segment(cluster, segment);
-                        if is_copy(&stream, *file, bytes) {
+                        let codec = FrameCodec::segment(cluster, segment);
+                        if is_segment_copy(&codec, *file, bytes) {
                             continue;
                         }
-                        read_frames(&stream, *offset, bytes, |record| {
+                        read_frames(&codec, *offset, bytes, |record| {
                             steps.push(ShadowStep::Write(segment, record));
                         });
                     }
@@ -417,7 +419,7 @@ pub(crate) struct StartupState {
     pub(crate) hard_state: HardState,
     pub(crate) base: LogPosition,
     pub(crate) last: LogPosition,
-    pub(crate) unknown: LogPosition,
+    pub(crate) lost_up_to: LogPosition,
 }
 
 fn segment_of(file: FileName) -> Option<u64> {
@@ -431,19 +433,14 @@ fn segment_of(file: FileName) -> Option<u64> {
 
 /// Returns whether the write copies an existing segment, whose records are already known. A new
 /// segment starts with only its header.
-fn is_copy(stream: &FrameCodec, file: FileName, bytes: &[u8]) -> bool {
+fn is_segment_copy(codec: &FrameCodec, file: FileName, bytes: &[u8]) -> bool {
     matches!(file, FileName::SegmentDraft { .. })
-        && stream.decode(bytes, 0).is_ok_and(|header| header.end < bytes.len())
+        && codec.decode(bytes, 0).is_ok_and(|header| header.end < bytes.len())
 }
 
-fn read_frames(
-    stream: &FrameCodec,
-    offset: u64,
-    bytes: &[u8],
-    mut visit: impl FnMut(ShadowRecord),
-) {
+fn read_frames(codec: &FrameCodec, offset: u64, bytes: &[u8], mut visit: impl FnMut(ShadowRecord)) {
     let mut cursor = 0;
-    while let Ok(frame) = stream.decode(&bytes[cursor..], offset + cursor as u64) {
+    while let Ok(frame) = codec.decode(&bytes[cursor..], offset + cursor as u64) {
         let position = LogPosition::new(frame.head.term, frame.head.index);
         match frame.head.kind {
             FrameKind::Entry => visit(ShadowRecord::Entry(position)),
@@ -453,16 +450,16 @@ fn read_frames(
                     .for_each(|value| visit(ShadowRecord::HardState(value)));
             }
             // A segment header records the log's end, which may reflect a truncation.
-            FrameKind::Last | FrameKind::SegmentHeader => visit(ShadowRecord::Last(position)),
+            FrameKind::Last | FrameKind::SegmentHeader => visit(ShadowRecord::Truncate(position)),
             FrameKind::SnapshotMarker => {
                 decode_all(frame.payload)
                     .into_iter()
-                    .for_each(|value| visit(ShadowRecord::Marker(value)));
+                    .for_each(|value| visit(ShadowRecord::SnapshotMarker(value)));
             }
             FrameKind::MaybeLost => {
                 decode_all(frame.payload)
                     .into_iter()
-                    .for_each(|value| visit(ShadowRecord::Unknown(value)));
+                    .for_each(|value| visit(ShadowRecord::MaybeLost(value)));
             }
             _ => (),
         }
@@ -479,7 +476,7 @@ pub(crate) fn content_hash(kind: u64, bytes: &[u8]) -> u64 {
 }
 
 /// Returns whether `new` is a valid successor of `old`.
-fn may_become(old: HardState, new: HardState) -> bool {
+fn is_valid_transition(old: HardState, new: HardState) -> bool {
     old.term < new.term || old.term == new.term && (old.vote.is_none() || old.vote == new.vote)
 }
 

@@ -42,17 +42,20 @@ fn check_outcome(
             &StoreCall::GetSpan { span, offset, limit, .. },
             CallOutcome::Seen { revision, reads },
         ) => {
-            let at = offset.map_or(*revision, |offset| revision_at(op.known, offset));
-            if at > *revision {
-                return Err(format!("read revision {at} from a store at revision {revision}"));
+            let read_revision =
+                offset.map_or(*revision, |offset| revision_at(op.client_revision, offset));
+            if read_revision > *revision {
+                return Err(format!(
+                    "read revision {read_revision} from a store at revision {revision}"
+                ));
             }
-            check_read(truth, span, at, limit, reads)
+            check_read(truth, span, read_revision, limit, reads)
         }
         (&StoreCall::DeleteSpan { span }, &CallOutcome::Written { revision, succeeded, .. }) => {
             check_delete(truth, span, revision, succeeded)
         }
         (&StoreCall::PutIfSpan { span, .. }, &CallOutcome::Written { revision, succeeded, .. }) => {
-            check_compare(truth, span, op.known, revision, succeeded)
+            check_compare(truth, span, op.client_revision, revision, succeeded)
         }
         _ => Ok(()),
     }
@@ -61,15 +64,15 @@ fn check_outcome(
 fn check_read(
     truth: &GroundTruth,
     span: KeySpan,
-    at: Revision,
+    read_revision: Revision,
     limit: Option<usize>,
     reads: &[KeyRead],
 ) -> Result<(), String> {
-    let Some(mut live) = live_keys(truth, span, at) else { return Ok(()) };
+    let Some(mut live) = live_keys(truth, span, read_revision) else { return Ok(()) };
     live.truncate(limit.unwrap_or(usize::MAX));
     let Some((reported, actual)) = first_difference(reads, &live) else { return Ok(()) };
     Err(format!(
-        "read {span} at revision {at}: it saw {}, expected {}",
+        "read {span} at revision {read_revision}: it saw {}, expected {}",
         describe_read(reported),
         describe_read(actual)
     ))
@@ -103,15 +106,15 @@ fn check_delete(
 fn check_compare(
     truth: &GroundTruth,
     span: KeySpan,
-    known: Revision,
+    client_revision: Revision,
     revision: Revision,
     succeeded: bool,
 ) -> Result<(), String> {
     let Some(live) = live_keys(truth, span, evaluated_at(revision, succeeded)) else {
         return Ok(());
     };
-    let description = format!("wrote if {span} has no key newer than revision {known}");
-    match live.iter().find(|read| read.mod_revision > known) {
+    let description = format!("wrote if {span} has no key newer than revision {client_revision}");
+    match live.iter().find(|read| read.mod_revision > client_revision) {
         Some(newer) if succeeded => {
             Err(format!("{description}: done despite {}", describe_read(Some(newer))))
         }
@@ -129,8 +132,10 @@ fn evaluated_at(revision: Revision, succeeded: bool) -> Revision {
 }
 
 /// Returns the span's keys at a revision, if that revision is known.
-fn live_keys(truth: &GroundTruth, span: KeySpan, at: Revision) -> Option<Vec<KeyRead>> {
-    truth.knows(at).then(|| truth.state(at).filter(|read| span.contains(read.key)).collect())
+fn live_keys(truth: &GroundTruth, span: KeySpan, read_revision: Revision) -> Option<Vec<KeyRead>> {
+    truth
+        .is_known(read_revision)
+        .then(|| truth.keys_at(read_revision).filter(|read| span.contains(read.key)).collect())
 }
 
 fn names(keys: &[Key]) -> String {

@@ -26,14 +26,14 @@ impl Oracle for StateMachineSafetyOracle {
             let held = view.log.position_of(index).map(|position| position.term);
             let (Some(term), Some(slot)) = (held, cx.cluster.slot(index)) else { continue };
             if term != slot.term {
-                let (first, second) = (member_name(view.member), member_name(slot.by));
+                let (first, second) = (member_name(view.member), member_name(slot.committed_by));
                 return Err(OracleError::members(
                     view.member,
-                    slot.by,
+                    slot.committed_by,
                     format!(
                         "{first} considers entry {index}@{term} committed, {second} has \
                          {index}@{} committed in term {}",
-                        slot.term, slot.committed_in
+                        slot.term, slot.commit_term
                     ),
                 ));
             }

@@ -32,7 +32,7 @@ impl Oracle for StreamOrderOracle {
         if position != newest.next() {
             return fail(format!("wrote position {position}, but the newest was {newest}"));
         }
-        let before = cx.records.last(record.stream, newest).map(|last| last.position);
+        let before = cx.records.last_in_stream(record.stream, newest).map(|last| last.position);
         let expected = (cx.records.revision(record.stream).next(), before.unwrap_or_default());
         if (record.revision, record.previous) == expected {
             return Ok(());

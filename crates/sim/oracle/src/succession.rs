@@ -42,42 +42,44 @@ fn check_position(
     successor: &Successor,
 ) -> Option<String> {
     let Successor { last, uncertain, .. } = successor;
-    let certain = LogIndex::new(last.index.get() - uncertain.unwrap_or(0));
-    if certain > cx.cluster.committed {
-        return Some(format!("wrongly considers entry {certain} committed"));
+    let claimed_commit = LogIndex::new(last.index.get() - uncertain.unwrap_or(0));
+    if claimed_commit > cx.cluster.max_commit_index {
+        return Some(format!("wrongly considers entry {claimed_commit} committed"));
     }
     let durable = &cx.cluster.get(member)?.shadow.durable;
     let is_committed = |index: &LogIndex| {
         cx.cluster.slot(*index).is_some_and(|slot| durable.term_at(*index) == Some(slot.term))
     };
-    let later = last.index.get() + 1..=durable.last().index.get();
+    let dropped_indexes = last.index.get() + 1..=durable.last().index.get();
     // A restored cluster is exempt, because a backup ends at its snapshot.
-    let missing = uncertain.and(later.map(LogIndex::new).find(is_committed))?;
+    let missing = uncertain.and(dropped_indexes.map(LogIndex::new).find(is_committed))?;
     Some(format!("ends at {last}, but the disk had the committed entry {missing}"))
 }
 
 fn check_revisions(
     cx: &OracleContext<'_>,
-    (member, reached): (MemberId, Revision),
+    (member, member_revision): (MemberId, Revision),
     successor: &Successor,
 ) -> Option<String> {
     let Successor { last, inherited, revision, .. } = successor;
     let applied = cx.cluster.get(member)?.state?.applied;
-    if last.index >= applied.index && *inherited < reached {
-        return Some(format!("claims {last} with revision {inherited}; {applied} had {reached}"));
+    if last.index >= applied.index && *inherited < member_revision {
+        return Some(format!(
+            "claims {last} with revision {inherited}; {applied} had {member_revision}"
+        ));
     }
-    let is_reused = *inherited > Revision::ZERO && *revision <= cx.truth.newest();
-    is_reused.then(|| format!("begins at revision {revision}, which clients may have seen"))
+    let reuses_revisions = *inherited > Revision::ZERO && *revision <= cx.truth.newest();
+    reuses_revisions.then(|| format!("begins at revision {revision}, which clients may have seen"))
 }
 
 /// Compares the keys with the ground truth, which exists only for committed entries.
 fn check_keys(cx: &OracleContext<'_>, successor: &Successor) -> Option<String> {
     let Successor { last, inherited, reads, .. } = successor;
-    if cx.cluster.slot(last.index)?.term != last.term || !cx.truth.knows(*inherited) {
+    if cx.cluster.slot(last.index)?.term != last.term || !cx.truth.is_known(*inherited) {
         return None;
     }
     let (mut reads, truth): (_, Vec<KeyRead>) =
-        (reads.clone(), cx.truth.state(*inherited).collect());
+        (reads.clone(), cx.truth.keys_at(*inherited).collect());
     reads.sort_unstable_by_key(|read| read.key);
     let (reported, actual) = first_difference(&reads, &truth)?;
     Some(format!(

@@ -26,7 +26,7 @@ pub(crate) struct KeyChange {
     /// The write that the new value comes from; `None` for a deletion.
     pub(crate) serial: Option<Serial>,
     /// The revision that created the key; zero in a deletion.
-    pub(crate) created: Revision,
+    pub(crate) create_revision: Revision,
     /// The lease that the key is attached to.
     pub(crate) lease: Option<LeaseId>,
 }
@@ -44,11 +44,16 @@ impl RevisionChange {
 fn decode_event(event: &Event) -> Option<KeyChange> {
     let key = parse_key(&event.kv.key)?;
     if event.kv.is_tombstone() {
-        return Some(KeyChange { key, serial: None, created: Revision::ZERO, lease: None });
+        return Some(KeyChange { key, serial: None, create_revision: Revision::ZERO, lease: None });
     }
     // An undecodable value gets an unused serial, which the serial oracle reports.
     let serial = Some(decode_serial(&event.kv.value).unwrap_or(Serial::MAX));
-    Some(KeyChange { key, serial, created: event.kv.create_revision, lease: event.kv.lease })
+    Some(KeyChange {
+        key,
+        serial,
+        create_revision: event.kv.create_revision,
+        lease: event.kv.lease,
+    })
 }
 
 /// The clients' keys over all revisions.
@@ -99,14 +104,19 @@ impl GroundTruth {
         for (key, versions) in &mut self.versions {
             let is_live = versions.last().is_some_and(|(_, event)| event.serial.is_some());
             if is_live && !live.iter().any(|read| read.key == *key) {
-                let gone =
-                    KeyChange { key: *key, serial: None, created: Revision::ZERO, lease: None };
-                versions.push((revision, gone));
+                let deletion = KeyChange {
+                    key: *key,
+                    serial: None,
+                    create_revision: Revision::ZERO,
+                    lease: None,
+                };
+                versions.push((revision, deletion));
             }
         }
         for read in live.iter().filter(|read| read.mod_revision > newest) {
-            let (key, serial, created) = (read.key, Some(read.serial), read.create_revision);
-            let event = KeyChange { key, serial, created, lease: None };
+            let (key, serial, create_revision) =
+                (read.key, Some(read.serial), read.create_revision);
+            let event = KeyChange { key, serial, create_revision, lease: None };
             self.versions.entry(key).or_default().push((read.mod_revision, event));
             self.written.entry(read.serial).or_insert(read.mod_revision);
         }
@@ -127,7 +137,7 @@ impl GroundTruth {
     }
 
     /// Returns whether the state at a revision is known.
-    pub(crate) fn knows(&self, revision: Revision) -> bool {
+    pub(crate) fn is_known(&self, revision: Revision) -> bool {
         revision <= self.newest()
             && !self.gaps.iter().any(|(from, until)| (*from..*until).contains(&revision))
     }
@@ -139,24 +149,24 @@ impl GroundTruth {
 
     /// Returns a key's version at a known revision, or `None` if the key was absent.
     pub(crate) fn get(&self, key: Key, revision: Revision) -> Option<KeyRead> {
-        let (at, event) = self.version(key, revision)?;
+        let (mod_revision, event) = self.version(key, revision)?;
         Some(KeyRead {
             key,
             serial: event.serial?,
-            mod_revision: at,
-            create_revision: event.created,
+            mod_revision,
+            create_revision: event.create_revision,
         })
     }
 
     /// Returns the newest version of a key at or before a revision, including deletions.
     pub(crate) fn version(&self, key: Key, revision: Revision) -> Option<(Revision, KeyChange)> {
         let versions = self.versions.get(&key)?;
-        let after = versions.partition_point(|(at, _)| *at <= revision);
+        let after = versions.partition_point(|(mod_revision, _)| *mod_revision <= revision);
         versions[..after].last().copied()
     }
 
     /// Returns all keys at a known revision, in ascending order.
-    pub(crate) fn state(&self, revision: Revision) -> impl Iterator<Item = KeyRead> {
+    pub(crate) fn keys_at(&self, revision: Revision) -> impl Iterator<Item = KeyRead> {
         self.versions.keys().filter_map(move |key| self.get(*key, revision))
     }
 }

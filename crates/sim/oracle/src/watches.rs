@@ -28,9 +28,9 @@ const FIRST_EVENT_REVISION: Revision = Revision::new(2);
 #[derive(Debug, Default)]
 pub(crate) struct WatchOracle {
     /// The first revision that each watcher has not seen.
-    next: BTreeMap<ClientId, Revision>,
+    next_revisions: BTreeMap<ClientId, Revision>,
     /// For each pending watch from "now", the newest revision seen before its request.
-    floors: BTreeMap<ClientId, Revision>,
+    seen_before_request: BTreeMap<ClientId, Revision>,
     /// The watched keys of each client; `None` for all.
     spans: BTreeMap<ClientId, Option<KeySpan>>,
 }
@@ -49,22 +49,22 @@ impl Oracle for WatchOracle {
                 Ok(())
             }
             Observation::WatchFrom { client, from } => {
-                self.floors.remove(&client);
-                self.next.insert(client, from);
+                self.seen_before_request.remove(&client);
+                self.next_revisions.insert(client, from);
                 Ok(())
             }
             Observation::WatchNow { client } => {
-                self.next.remove(&client);
-                self.floors.insert(client, cx.calls.floor());
+                self.next_revisions.remove(&client);
+                self.seen_before_request.insert(client, cx.calls.newest_seen_revision());
                 Ok(())
             }
             Observation::WatchOpened { client, start } => {
-                self.next.insert(client, start);
-                match self.floors.remove(&client) {
-                    Some(floor) if start <= floor => {
+                self.next_revisions.insert(client, start);
+                match self.seen_before_request.remove(&client) {
+                    Some(newest_seen) if start <= newest_seen => {
                         let message = format!(
                             "the watch of c{client} from now on begins at revision {start}, but \
-                             {floor} had been seen before the call"
+                             {newest_seen} had been seen before the call"
                         );
                         Err(OracleError::client(client, message))
                     }
@@ -93,24 +93,26 @@ impl WatchOracle {
         let fail = |message: String| {
             Err(OracleError::client(client, format!("the watch of c{client}: {message}")))
         };
-        let Some(next) = self.next.get_mut(&client) else {
+        let Some(next) = self.next_revisions.get_mut(&client) else {
             return fail(format!("a batch up to revision {revision} before it started"));
         };
         *next = (*next).max(FIRST_EVENT_REVISION);
         let span = self.spans.get(&client).copied().flatten();
         for revision_events in events.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
-            let at = revision_events[0].kv.mod_revision;
-            if at < *next {
-                return fail(format!("revision {at} comes after revision {next} was due"));
+            let event_revision = revision_events[0].kv.mod_revision;
+            if event_revision < *next {
+                return fail(format!(
+                    "revision {event_revision} comes after revision {next} was due"
+                ));
             }
-            *next = first_wanted(cx, span, *next, at);
-            if at > *next {
-                return fail(format!("revision {next} is missing, {at} came"));
+            *next = first_watched_revision(cx, span, *next, event_revision);
+            if event_revision > *next {
+                return fail(format!("revision {next} is missing, {event_revision} came"));
             }
-            *next = at.next();
-            compare(cx, span, at, revision_events).or_else(fail)?;
+            *next = event_revision.next();
+            check_events(cx, span, event_revision, revision_events).or_else(fail)?;
         }
-        *next = first_wanted(cx, span, *next, revision.next());
+        *next = first_watched_revision(cx, span, *next, revision.next());
         if revision.next() != *next {
             return fail(format!(
                 "a batch claims that all revisions up to {revision} were delivered, but {next} \
@@ -127,7 +129,7 @@ impl WatchOracle {
         client: ClientId,
         compacted: Revision,
     ) -> Result<(), OracleError> {
-        let next = self.next.remove(&client).unwrap_or_default();
+        let next = self.next_revisions.remove(&client).unwrap_or_default();
         let newest = cx.truth.newest();
         if compacted <= next {
             let message = format!(
@@ -147,23 +149,23 @@ impl WatchOracle {
 
 /// Returns the first revision from `next` on that is known to change a watched key, or else
 /// `until`. Without a span, every revision qualifies.
-fn first_wanted(
+fn first_watched_revision(
     cx: &OracleContext<'_>,
     span: Option<KeySpan>,
     mut next: Revision,
     until: Revision,
 ) -> Revision {
     let Some(span) = span else { return next };
-    let is_wanted =
+    let changes_watched_key =
         |change: &RevisionChange| change.events.iter().any(|event| span.contains(event.key));
-    while next < until && !cx.truth.change(next).is_some_and(is_wanted) {
+    while next < until && !cx.truth.change(next).is_some_and(changes_watched_key) {
         next = next.next();
     }
     next
 }
 
 /// Compares the delivered events of one revision with the ground truth.
-fn compare(
+fn check_events(
     cx: &OracleContext<'_>,
     span: Option<KeySpan>,
     revision: Revision,
@@ -180,19 +182,19 @@ fn compare(
         };
     }
     if let Some(change) = cx.truth.change(revision) {
-        let got = RevisionChange::from_events(revision, events);
-        let mut wanted = change.clone();
-        wanted.events.retain(|event| span.is_none_or(|span| span.contains(event.key)));
-        if got != wanted {
+        let delivered = RevisionChange::from_events(revision, events);
+        let mut expected = change.clone();
+        expected.events.retain(|event| span.is_none_or(|span| span.contains(event.key)));
+        if delivered != expected {
             return Err(format!(
                 "revision {revision} came as {}, expected {}",
-                describe_change(&got),
-                describe_change(&wanted)
+                describe_change(&delivered),
+                describe_change(&expected)
             ));
         }
     }
     let before = Revision::new(revision.get() - 1);
-    if !cx.truth.knows(before) {
+    if !cx.truth.is_known(before) {
         return Ok(());
     }
     for event in events {
@@ -228,7 +230,9 @@ fn describe_change(change: &RevisionChange) -> String {
         return String::from("nothing");
     }
     let events = change.events.iter().map(|event| match event.serial {
-        Some(serial) => format!("{}=#{serial} (created at {})", key_name(event.key), event.created),
+        Some(serial) => {
+            format!("{}=#{serial} (created at {})", key_name(event.key), event.create_revision)
+        }
         None => format!("{} deleted", key_name(event.key)),
     });
     events.collect::<Vec<_>>().join(", ")

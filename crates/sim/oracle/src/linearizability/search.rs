@@ -20,7 +20,7 @@ pub(crate) enum SearchOutcome {
     Unknown,
     /// No valid order exists. `stuck` is the call that blocked the longest partial order.
     Violation {
-        stuck: usize,
+        blocking_step: usize,
     },
 }
 
@@ -34,24 +34,25 @@ pub(crate) fn search(steps: &[RegisterStep], visits_max: u64) -> SearchOutcome {
     let mut visited = VisitedSet::default();
     // The linearized calls, each with the register's previous value.
     let mut linearized: Vec<(usize, Option<Serial>)> = Vec::with_capacity(steps.len());
-    let (mut register, mut set) = (None, 0u128);
-    let (mut stuck, mut min_remaining) = (0, usize::MAX);
+    let (mut register, mut set_hash) = (None, 0u128);
+    let (mut blocking_step, mut min_remaining) = (0, usize::MAX);
     let mut visits = 0;
     let mut index = list.first();
     while remaining > 0 {
         let node = list.nodes[index];
         let step = node.call;
-        if node.is_call {
-            let after = steps[step].effect.apply(register);
-            let next_set = set ^ hashes[step];
-            let is_new = after.is_some_and(|after| visited.insert(next_set, after));
-            if let (Some(after), true) = (after, is_new) {
+        if node.is_invocation {
+            let next_register = steps[step].effect.apply(register);
+            let next_set_hash = set_hash ^ hashes[step];
+            let is_new = next_register
+                .is_some_and(|next_register| visited.insert(next_set_hash, next_register));
+            if let (Some(next_register), true) = (next_register, is_new) {
                 visits += 1;
                 if visits > visits_max {
                     return SearchOutcome::Unknown;
                 }
                 linearized.push((step, register));
-                (register, set) = (after, next_set);
+                (register, set_hash) = (next_register, next_set_hash);
                 remaining -= usize::from(steps[step].returned != u64::MAX);
                 list.remove(step);
                 index = list.first();
@@ -62,13 +63,13 @@ pub(crate) fn search(steps: &[RegisterStep], visits_max: u64) -> SearchOutcome {
         }
         // No call before the first remaining response fits, so backtrack.
         if remaining < min_remaining {
-            (stuck, min_remaining) = (step, remaining);
+            (blocking_step, min_remaining) = (step, remaining);
         }
         let Some((last, prev)) = linearized.pop() else {
             debug_assert!(min_remaining <= total);
-            return SearchOutcome::Violation { stuck };
+            return SearchOutcome::Violation { blocking_step };
         };
-        (register, set) = (prev, set ^ hashes[last]);
+        (register, set_hash) = (prev, set_hash ^ hashes[last]);
         remaining += usize::from(steps[last].returned != u64::MAX);
         list.restore(last);
         index = list.nodes[list.invocation_node(last)].next;
@@ -89,9 +90,9 @@ fn call_hashes(count: usize) -> Vec<u128> {
 struct VisitedSet(HashSet<u128, BuildHasherDefault<XorHasher>>);
 
 impl VisitedSet {
-    fn insert(&mut self, set: u128, register: Option<Serial>) -> bool {
+    fn insert(&mut self, set_hash: u128, register: Option<Serial>) -> bool {
         let content = register.map_or(0, |serial| u128::from(serial) + 1);
-        self.0.insert(set ^ content.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
+        self.0.insert(set_hash ^ content.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
     }
 }
 
@@ -128,13 +129,13 @@ struct HistoryList {
 #[derive(Clone, Copy)]
 struct HistoryNode {
     call: usize,
-    is_call: bool,
+    is_invocation: bool,
     prev: usize,
     next: usize,
 }
 
 /// The sentinel node.
-const END: usize = 0;
+const SENTINEL: usize = 0;
 
 impl HistoryList {
     fn new(steps: &[RegisterStep]) -> Self {
@@ -143,24 +144,25 @@ impl HistoryList {
         let responses = responses.map(|(call, step)| (step.returned, false, call));
         let mut events: Vec<(u64, bool, usize)> = calls.chain(responses).collect();
         events.sort_unstable();
-        let mut nodes = vec![HistoryNode { call: 0, is_call: false, prev: END, next: END }];
-        let mut call_nodes = vec![(END, None); steps.len()];
-        for (_, is_call, call) in events {
+        let mut nodes =
+            vec![HistoryNode { call: 0, is_invocation: false, prev: SENTINEL, next: SENTINEL }];
+        let mut call_nodes = vec![(SENTINEL, None); steps.len()];
+        for (_, is_invocation, call) in events {
             let index = nodes.len();
-            nodes.push(HistoryNode { call, is_call, prev: index - 1, next: END });
+            nodes.push(HistoryNode { call, is_invocation, prev: index - 1, next: SENTINEL });
             nodes[index - 1].next = index;
-            if is_call {
+            if is_invocation {
                 call_nodes[call].0 = index;
             } else {
                 call_nodes[call].1 = Some(index);
             }
         }
-        nodes[END].prev = nodes.len() - 1;
+        nodes[SENTINEL].prev = nodes.len() - 1;
         Self { nodes, call_nodes }
     }
 
     fn first(&self) -> usize {
-        self.nodes[END].next
+        self.nodes[SENTINEL].next
     }
 
     fn invocation_node(&self, call: usize) -> usize {

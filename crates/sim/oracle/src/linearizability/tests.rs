@@ -6,8 +6,8 @@ use synod_record::{ClientId, OpId, Serial};
 use super::search::{SearchOutcome, search};
 use super::{RegisterEffect, RegisterStep, relevant_steps};
 
-const VISITS: u64 = 1_000_000;
-const NEVER: u64 = u64::MAX;
+const VISITS_MAX: u64 = 1_000_000;
+const NO_RESPONSE: u64 = u64::MAX;
 
 fn step(client: ClientId, effect: RegisterEffect, invoked: u64, returned: u64) -> RegisterStep {
     RegisterStep { client, op: OpId(invoked), effect, invoked, returned }
@@ -22,7 +22,7 @@ fn read(serial: Serial) -> RegisterEffect {
 }
 
 fn is_linearizable(steps: &[RegisterStep]) -> bool {
-    match search(&relevant_steps(steps), VISITS) {
+    match search(&relevant_steps(steps), VISITS_MAX) {
         SearchOutcome::Linearizable => true,
         SearchOutcome::Violation { .. } => false,
         SearchOutcome::Unknown => panic!("search exceeded its visit limit"),
@@ -39,7 +39,7 @@ fn rejects_read_of_overwritten_value() {
 
 #[test]
 fn rejects_conflicting_write_orders() {
-    let both = |first, second| {
+    let history_with_reads = |first, second| {
         [
             step(0, write(1), 1, 20),
             step(1, write(2), 2, 19),
@@ -49,20 +49,20 @@ fn rejects_conflicting_write_orders() {
             step(3, read(second), 9, 10),
         ]
     };
-    assert!(is_linearizable(&both(2, 2)));
-    assert!(!is_linearizable(&both(1, 2)));
-    assert!(!is_linearizable(&both(2, 1)));
+    assert!(is_linearizable(&history_with_reads(2, 2)));
+    assert!(!is_linearizable(&history_with_reads(1, 2)));
+    assert!(!is_linearizable(&history_with_reads(2, 1)));
 }
 
 #[test]
 fn unknown_write_applies_at_most_once() {
-    let unknown = step(0, write(1), 1, NEVER);
+    let unknown = step(0, write(1), 1, NO_RESPONSE);
     let other = step(1, write(2), 2, 3);
     assert!(is_linearizable(&[unknown, other, step(2, read(2), 4, 5)]));
     assert!(is_linearizable(&[unknown, other, step(2, read(2), 4, 5), step(2, read(1), 6, 7)]));
     let twice = [unknown, step(2, read(1), 2, 3), step(1, write(2), 4, 5), step(2, read(1), 6, 7)];
     assert!(!is_linearizable(&twice));
-    let read_before_write = [step(2, read(1), 1, 2), step(0, write(1), 3, NEVER)];
+    let read_before_write = [step(2, read(1), 1, 2), step(0, write(1), 3, NO_RESPONSE)];
     assert!(!is_linearizable(&read_before_write));
 }
 
@@ -78,7 +78,7 @@ fn swap_requires_expected_value() {
     assert!(!is_linearizable(&refused));
     let maybe = [
         step(0, write(1), 1, 2),
-        step(1, RegisterEffect::MaybeSwap { from: Some(1), to: 2 }, 3, NEVER),
+        step(1, RegisterEffect::MaybeSwap { from: Some(1), to: 2 }, 3, NO_RESPONSE),
         step(2, read(2), 4, 5),
         step(2, read(1), 6, 7),
     ];
@@ -94,11 +94,11 @@ fn visit_limit_yields_unknown() {
 
 /// Checks linearizability by trying every order.
 fn brute_force(steps: &[RegisterStep], register: Option<Serial>) -> bool {
-    if steps.iter().all(|step| step.returned == NEVER) {
+    if steps.iter().all(|step| step.returned == NO_RESPONSE) {
         return true;
     }
-    let until = steps.iter().map(|step| step.returned).min().expect("not empty");
-    (0..steps.len()).filter(|index| steps[*index].invoked < until).any(|index| {
+    let first_response = steps.iter().map(|step| step.returned).min().expect("not empty");
+    (0..steps.len()).filter(|index| steps[*index].invoked < first_response).any(|index| {
         let Some(after) = steps[index].effect.apply(register) else { return false };
         let mut rest = steps.to_vec();
         rest.remove(index);
@@ -114,19 +114,20 @@ fn matches_brute_force() {
         let mut steps = Vec::new();
         for number in 0..2 + rng.below(6) {
             let invoked = 1 + rng.below(12);
-            let returned = if rng.below(5) == 0 { NEVER } else { invoked + 1 + rng.below(6) };
-            let known = |rng: &mut Xoshiro256| (rng.below(4) > 0).then(|| rng.below(4));
+            let returned = if rng.below(5) == 0 { NO_RESPONSE } else { invoked + 1 + rng.below(6) };
+            let random_value = |rng: &mut Xoshiro256| (rng.below(4) > 0).then(|| rng.below(4));
             let effect = match rng.below(6) {
-                0 | 1 if returned != NEVER => RegisterEffect::Read(known(&mut rng)),
-                2 if returned != NEVER => {
-                    RegisterEffect::Swap { from: known(&mut rng), to: number + 10 }
+                0 | 1 if returned != NO_RESPONSE => RegisterEffect::Read(random_value(&mut rng)),
+                2 if returned != NO_RESPONSE => {
+                    RegisterEffect::Swap { from: random_value(&mut rng), to: number + 10 }
                 }
-                2 => RegisterEffect::MaybeSwap { from: known(&mut rng), to: number },
+                2 => RegisterEffect::MaybeSwap { from: random_value(&mut rng), to: number },
                 3 => RegisterEffect::Write(None),
                 _ => RegisterEffect::Write(Some(number)),
             };
             // Make all event times distinct.
-            let spread = |time: u64| if time == NEVER { NEVER } else { time * 10 + number };
+            let spread =
+                |time: u64| if time == NO_RESPONSE { NO_RESPONSE } else { time * 10 + number };
             let client = number as ClientId;
             steps.push(step(client, effect, spread(invoked), spread(returned)));
         }
@@ -141,16 +142,16 @@ fn matches_brute_force() {
 fn history(seed: u64, calls: u64, clients: u64, unknown_ppm: u32) -> Vec<RegisterStep> {
     let mut rng = Xoshiro256::new(seed);
     let mut steps: Vec<(u64, RegisterStep)> = Vec::new();
-    let mut free = vec![0; usize::try_from(clients).expect("client count fits in usize")];
+    let mut idle_from = vec![0; usize::try_from(clients).expect("client count fits in usize")];
     for number in 0..calls {
         let client = usize::try_from(rng.below(clients)).expect("client count fits in usize");
-        let invoked = free[client] + 1 + rng.below(20);
+        let invoked = idle_from[client] + 1 + rng.below(20);
         let effective = invoked + 1 + rng.below(50);
         let returned = effective + 1 + rng.below(50);
         let effect = if rng.below(2) == 0 { write(number + 1) } else { RegisterEffect::Read(None) };
         let is_unknown = matches!(effect, RegisterEffect::Write(_)) && rng.chance(unknown_ppm);
-        free[client] = returned;
-        let returned = if is_unknown { NEVER } else { returned * calls + number };
+        idle_from[client] = returned;
+        let returned = if is_unknown { NO_RESPONSE } else { returned * calls + number };
         let unique_time = |time: u64| time * calls + number;
         let client = client as ClientId;
         steps.push((unique_time(effective), step(client, effect, unique_time(invoked), returned)));

@@ -4,7 +4,8 @@ use synod_base::Revision;
 use synod_record::{CallOutcome, KeyRead, LOCK_KEYS, StoreCall};
 
 use super::harness::{
-    CheckResult, OracleHarness, condition_failed, event, failed_oracle, read, seen, written,
+    CheckResult, OracleHarness, condition_failed, event, failed_oracle, read, read_outcome,
+    write_outcome,
 };
 
 const GET: StoreCall = StoreCall::Get { key: 1, linearizable: true };
@@ -13,17 +14,19 @@ const GET: StoreCall = StoreCall::Get { key: 1, linearizable: true };
 fn accepts_valid_history() {
     let mut harness = OracleHarness::new();
     harness.put(0, 1, 10).expect("a write");
-    harness.call(1, GET, seen(2, &[(1, 10, 2, 2)])).expect("a read of it");
+    harness.call(1, GET, read_outcome(2, &[(1, 10, 2, 2)])).expect("a read of it");
     harness.put(0, 1, 11).expect("a write over it");
     let stale = StoreCall::Get { key: 1, linearizable: false };
-    harness.call(1, stale, seen(2, &[(1, 10, 2, 2)])).expect("a serializable read may be stale");
+    harness
+        .call(1, stale, read_outcome(2, &[(1, 10, 2, 2)]))
+        .expect("a serializable read may be stale");
     let all = StoreCall::GetAll { linearizable: true };
-    harness.call(1, all, seen(3, &[(1, 11, 3, 2)])).expect("a read of everything");
+    harness.call(1, all, read_outcome(3, &[(1, 11, 3, 2)])).expect("a read of everything");
     let delete = harness.invoke(2, StoreCall::Delete { key: 1 });
     harness.apply(&[(1, None)]).expect("a deletion");
-    harness.respond(2, delete, written(4)).expect("a delete response");
-    harness.call(1, GET, seen(4, &[])).expect("nothing is left");
-    let end = harness.end_member(1);
+    harness.respond(2, delete, write_outcome(4)).expect("a delete response");
+    harness.call(1, GET, read_outcome(4, &[])).expect("nothing is left");
+    let end = harness.member_end_state(1);
     harness.finish(true, vec![end]).expect("a valid end state");
 }
 
@@ -38,7 +41,7 @@ fn detects_stale_read() {
     let mut harness = OracleHarness::new();
     harness.put(0, 1, 10).expect("a write");
     harness.put(0, 1, 11).expect("a write over it");
-    assert_eq!(failed_oracle(harness.call(1, GET, seen(2, &[(1, 10, 2, 2)]))), "serial");
+    assert_eq!(failed_oracle(harness.call(1, GET, read_outcome(2, &[(1, 10, 2, 2)]))), "serial");
 }
 
 #[test]
@@ -48,8 +51,8 @@ fn concurrent_read_may_miss_write() {
     let put = harness.invoke(0, StoreCall::Put { key: 1, serial: 11 });
     let get = harness.invoke(1, GET);
     harness.apply(&[(1, Some(11))]).expect("a write meanwhile");
-    harness.respond(0, put, written(3)).expect("a valid response");
-    harness.respond(1, get, seen(2, &[(1, 10, 2, 2)])).expect("the read is ordered first");
+    harness.respond(0, put, write_outcome(3)).expect("a valid response");
+    harness.respond(1, get, read_outcome(2, &[(1, 10, 2, 2)])).expect("the read is ordered first");
 }
 
 #[test]
@@ -59,10 +62,10 @@ fn detects_wrong_read_result() {
         harness.put(0, 1, 10).expect("a write");
         failed_oracle(harness.call(1, call, outcome))
     };
-    assert_eq!(check(GET, seen(2, &[])), "serial");
-    assert_eq!(check(GET, seen(2, &[(1, 10, 2, 1)])), "serial");
+    assert_eq!(check(GET, read_outcome(2, &[])), "serial");
+    assert_eq!(check(GET, read_outcome(2, &[(1, 10, 2, 1)])), "serial");
     let all = StoreCall::GetAll { linearizable: true };
-    assert_eq!(check(all, seen(2, &[(1, 10, 2, 2), (2, 10, 2, 2)])), "serial");
+    assert_eq!(check(all, read_outcome(2, &[(1, 10, 2, 2), (2, 10, 2, 2)])), "serial");
 }
 
 #[test]
@@ -72,8 +75,8 @@ fn detects_wrong_write_revision() {
     let other = harness.invoke(1, StoreCall::Put { key: 1, serial: 11 });
     harness.apply(&[(1, Some(11))]).expect("a write");
     harness.apply(&[(1, Some(10))]).expect("a write over it");
-    harness.respond(1, other, written(2)).expect("a valid response");
-    assert_eq!(failed_oracle(harness.respond(0, put, written(2))), "serial");
+    harness.respond(1, other, write_outcome(2)).expect("a valid response");
+    assert_eq!(failed_oracle(harness.respond(0, put, write_outcome(2))), "serial");
 }
 
 #[test]
@@ -82,7 +85,7 @@ fn detects_write_before_invocation() {
     harness.put(0, 1, 10).expect("a write");
     harness.put(0, 1, 11).expect("a write");
     let put = harness.invoke(0, StoreCall::Put { key: 2, serial: 12 });
-    assert_eq!(failed_oracle(harness.respond(0, put, written(2))), "serial");
+    assert_eq!(failed_oracle(harness.respond(0, put, write_outcome(2))), "serial");
 }
 
 #[test]
@@ -120,15 +123,15 @@ fn checks_conditions_against_client_knowledge() {
     let mut harness = OracleHarness::new();
     let first = harness.invoke(0, swap(10));
     harness.apply(&[(1, Some(10))]).expect("nothing was there");
-    harness.respond(0, first, written(2)).expect("as expected");
+    harness.respond(0, first, write_outcome(2)).expect("as expected");
     let found = Some(read(1, 10, 2, 2));
     harness.call(1, swap(11), condition_failed(2, found)).expect("the client's version is stale");
     let third = harness.invoke(1, swap(12));
     harness.apply(&[(1, Some(12))]).expect("the client's version is current");
-    harness.respond(1, third, written(3)).expect("as expected");
+    harness.respond(1, third, write_outcome(3)).expect("as expected");
     let fourth = harness.invoke(0, swap(13));
     harness.apply(&[(1, Some(13))]).expect("conditions are checked on the response");
-    assert_eq!(failed_oracle(harness.respond(0, fourth, written(4))), "serial");
+    assert_eq!(failed_oracle(harness.respond(0, fourth, write_outcome(4))), "serial");
 
     let mut harness = OracleHarness::new();
     harness.put(0, 1, 10).expect("a write");
@@ -141,7 +144,7 @@ fn detects_wrong_deletions() {
     harness.put(0, 1, 10).expect("a write");
     let delete = harness.invoke(0, StoreCall::Delete { key: 1 });
     harness.apply(&[(1, None)]).expect("a deletion");
-    harness.respond(0, delete, written(3)).expect("a valid response");
+    harness.respond(0, delete, write_outcome(3)).expect("a valid response");
     harness.put(1, 1, 11).expect("a write");
     assert_eq!(failed_oracle(harness.apply(&[(1, None)])), "serial");
 
@@ -164,15 +167,17 @@ fn detects_duplicate_write() {
 fn linearizability_needs_no_ground_truth() {
     let put = |serial| StoreCall::Put { key: 1, serial };
     let mut harness = OracleHarness::new();
-    harness.call(0, put(10), written(12)).expect("the revision has no ground truth");
-    harness.call(0, put(11), written(13)).expect("the revision has no ground truth");
-    harness.call(1, GET, seen(14, &[(1, 10, 12, 12)])).expect("the revision has no ground truth");
+    harness.call(0, put(10), write_outcome(12)).expect("the revision has no ground truth");
+    harness.call(0, put(11), write_outcome(13)).expect("the revision has no ground truth");
+    harness
+        .call(1, GET, read_outcome(14, &[(1, 10, 12, 12)]))
+        .expect("the revision has no ground truth");
     assert_eq!(failed_oracle(harness.finish(false, Vec::new())), "linearizability");
 }
 
 #[test]
 fn checks_watch_order_and_completeness() {
-    let check = |events: &[(u64, u32, u64)], until: u64| {
+    let check = |events: &[(u64, u32, u64)], batch_revision: u64| {
         let mut harness = OracleHarness::new();
         harness.put(0, 1, 10).expect("a write");
         harness.put(0, 2, 11).expect("a write");
@@ -180,9 +185,9 @@ fn checks_watch_order_and_completeness() {
         harness.watch(5, 2);
         let events: Vec<_> = events
             .iter()
-            .map(|(at, key, serial)| event(*at, *key, Some(*serial), None, None))
+            .map(|(revision, key, serial)| event(*revision, *key, Some(*serial), None, None))
             .collect();
-        harness.batch(5, &events, until)
+        harness.deliver_batch(5, &events, batch_revision)
     };
     check(&[(2, 1, 10), (3, 2, 11)], 3).expect("the beginning");
     check(&[(2, 1, 10), (3, 2, 11), (4, 3, 12)], 4).expect("everything");
@@ -215,7 +220,10 @@ fn detects_repeat_after_watch_resume() {
     harness.put(0, 1, 10).expect("a write");
     harness.put(0, 1, 11).expect("a write");
     harness.watch(5, 3);
-    assert_eq!(failed_oracle(harness.batch(5, &[event(2, 1, Some(10), None, None)], 2)), "watch");
+    assert_eq!(
+        failed_oracle(harness.deliver_batch(5, &[event(2, 1, Some(10), None, None)], 2)),
+        "watch"
+    );
 }
 
 #[test]
@@ -226,7 +234,7 @@ fn checks_previous_value_of_event() {
         harness.put(0, 1, 11).expect("a write");
         harness.watch(5, 3);
         let before = event(2, 1, Some(before), None, None);
-        harness.batch(5, &[event(3, 1, Some(11), None, Some(before.kv.clone()))], 3)
+        harness.deliver_batch(5, &[event(3, 1, Some(11), None, Some(before.kv.clone()))], 3)
     };
     check(10).expect("the correct previous value");
     assert_eq!(failed_oracle(check(9)), "watch");
@@ -242,7 +250,9 @@ fn detects_spurious_compaction_error() {
     harness.watch(5, 1);
     harness.compacted(5, 2).expect("the start revision is compacted");
     harness.watch(5, 1);
-    harness.batch(5, &[event(2, 1, Some(10), None, None)], 2).expect("there is nothing at 1");
+    harness
+        .deliver_batch(5, &[event(2, 1, Some(10), None, None)], 2)
+        .expect("there is nothing at 1");
     harness.watch(5, 3);
     assert_eq!(failed_oracle(harness.compacted(5, 3)), "watch");
 }
@@ -259,7 +269,7 @@ fn lock(harness: &mut OracleHarness, client: u32, id: u64, serial: u64) -> Check
     grant(harness, client, id);
     let lock = harness.invoke(client, StoreCall::Lock { key: 3, lease: 1, serial });
     harness.apply_with_lease(Some(id), &[(LOCK, Some(serial))])?;
-    harness.respond(client, lock, written(harness.newest()))
+    harness.respond(client, lock, write_outcome(harness.newest_revision()))
 }
 
 #[test]
@@ -282,7 +292,7 @@ fn allows_lock_expiry_and_release() {
     lock(&mut harness, 1, 101, 11).expect("another holder");
     let unlock = harness.invoke(1, StoreCall::Unlock { key: 3 });
     harness.apply(&[(LOCK, None)]).expect("the lock was released");
-    harness.respond(1, unlock, written(harness.newest())).expect("a valid response");
+    harness.respond(1, unlock, write_outcome(harness.newest_revision())).expect("a valid response");
     lock(&mut harness, 0, 102, 12).expect("the first again");
     let revoke = harness.invoke(0, StoreCall::LeaseRevoke { lease: 1 });
     harness.apply(&[(LOCK, None)]).expect("its lease was revoked");
@@ -300,22 +310,22 @@ fn detects_two_holders_and_stale_tokens() {
     let mut harness = OracleHarness::new();
     grant(&mut harness, 0, 100);
     grant(&mut harness, 1, 101);
-    harness.call(0, lock(10), written(12)).expect("a lock");
-    assert_eq!(failed_oracle(harness.call(1, lock(11), written(14))), "locks");
+    harness.call(0, lock(10), write_outcome(12)).expect("a lock");
+    assert_eq!(failed_oracle(harness.call(1, lock(11), write_outcome(14))), "locks");
 
     let mut harness = OracleHarness::new();
     grant(&mut harness, 0, 100);
-    harness.call(0, lock(10), written(12)).expect("a lock");
+    harness.call(0, lock(10), write_outcome(12)).expect("a lock");
     harness.wait(3000);
     grant(&mut harness, 1, 101);
-    assert_eq!(failed_oracle(harness.call(1, lock(11), written(12))), "locks");
+    assert_eq!(failed_oracle(harness.call(1, lock(11), write_outcome(12))), "locks");
 }
 
 #[test]
 fn detects_lock_outliving_lease() {
     let mut harness = OracleHarness::new();
     lock(&mut harness, 0, 100, 10).expect("a lock");
-    let end = harness.end_member(1);
+    let end = harness.member_end_state(1);
     harness.wait(3000);
     harness.finish(true, vec![end.clone()]).expect("expiry may take a while");
     harness.wait(30_000);
@@ -328,18 +338,18 @@ fn final_scan_detects_missing_writes() {
         let mut harness = OracleHarness::new();
         harness.put(0, 1, 10).expect("a write");
         harness.put(0, 2, 11).expect("a write");
-        let (good, mut bad) = (harness.end_member(1), harness.end_member(2));
-        bad.applied = super::harness::at(10, 1);
+        let (good, mut bad) = (harness.member_end_state(1), harness.member_end_state(2));
+        bad.applied = super::harness::log_position(10, 1);
         change(&mut bad.reads, &mut bad.revision);
         harness.finish(converged, vec![good, bad])
     };
     check(&|_, _| (), true).expect("two good members");
-    let lost = |reads: &mut Vec<KeyRead>, _: &mut Revision| reads.truncate(1);
-    assert_eq!(failed_oracle(check(&lost, true)), "final-scan");
-    let behind = |reads: &mut Vec<KeyRead>, revision: &mut Revision| {
+    let lose_write = |reads: &mut Vec<KeyRead>, _: &mut Revision| reads.truncate(1);
+    assert_eq!(failed_oracle(check(&lose_write, true)), "final-scan");
+    let fall_behind = |reads: &mut Vec<KeyRead>, revision: &mut Revision| {
         reads.truncate(1);
         *revision = Revision::new(2);
     };
-    check(&behind, false).expect("it had no time to catch up");
-    assert_eq!(failed_oracle(check(&behind, true)), "final-scan");
+    check(&fall_behind, false).expect("it had no time to catch up");
+    assert_eq!(failed_oracle(check(&fall_behind, true)), "final-scan");
 }

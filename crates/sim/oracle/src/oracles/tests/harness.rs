@@ -28,8 +28,8 @@ const TRUTH_WATCHER: ClientId = 99;
 pub(super) struct OracleHarness {
     pub(super) oracles: Oracles,
     now: Time,
-    ops: u64,
-    newest: u64,
+    next_op_id: u64,
+    newest_revision: u64,
     keys: BTreeMap<Key, Arc<KeyValue>>,
     states: BTreeMap<u64, RaftSummary>,
     tickets: BTreeMap<u64, u64>,
@@ -43,8 +43,8 @@ impl OracleHarness {
         let mut harness = Self {
             oracles: Oracles::new(&script()),
             now: Time::ZERO,
-            ops: 0,
-            newest: 1,
+            next_op_id: 0,
+            newest_revision: 1,
             keys: BTreeMap::new(),
             states: BTreeMap::new(),
             tickets: BTreeMap::new(),
@@ -63,8 +63,8 @@ impl OracleHarness {
     }
 
     pub(super) fn invoke(&mut self, client: ClientId, call: StoreCall) -> OpId {
-        let op = OpId(self.ops);
-        self.ops += 1;
+        let op = OpId(self.next_op_id);
+        self.next_op_id += 1;
         self.observe(&Observation::Invoked { client, op, call: &call })
             .expect("invocations are always valid");
         op
@@ -100,26 +100,26 @@ impl OracleHarness {
         lease: Option<u64>,
         writes: &[(Key, Option<Serial>)],
     ) -> CheckResult {
-        self.newest += 1;
+        self.newest_revision += 1;
         let mut events = Vec::new();
         for (key, serial) in writes {
             let prev = self.keys.remove(key);
-            let event = event(self.newest, *key, *serial, lease, prev);
+            let event = event(self.newest_revision, *key, *serial, lease, prev);
             if serial.is_some() {
                 self.keys.insert(*key, Arc::clone(&event.kv));
             }
             events.push(event);
         }
-        self.batch(TRUTH_WATCHER, &events, self.newest)
+        self.deliver_batch(TRUTH_WATCHER, &events, self.newest_revision)
     }
 
-    pub(super) fn batch(
+    pub(super) fn deliver_batch(
         &mut self,
         client: ClientId,
         events: &[Arc<Event>],
-        until: u64,
+        last_revision: u64,
     ) -> CheckResult {
-        let revision = Revision::new(until);
+        let revision = Revision::new(last_revision);
         self.observe(&Observation::WatchBatch { client, events, revision })
     }
 
@@ -147,11 +147,11 @@ impl OracleHarness {
     pub(super) fn put(&mut self, client: ClientId, key: Key, serial: Serial) -> CheckResult {
         let op = self.invoke(client, StoreCall::Put { key, serial });
         self.apply(&[(key, Some(serial))])?;
-        self.respond(client, op, written(self.newest))
+        self.respond(client, op, write_outcome(self.newest_revision))
     }
 
-    pub(super) fn newest(&self) -> u64 {
-        self.newest
+    pub(super) fn newest_revision(&self) -> u64 {
+        self.newest_revision
     }
 
     // Members.
@@ -179,11 +179,11 @@ impl OracleHarness {
         *ticket += 1;
         let ticket = *ticket;
         let file = FileName::Segment { sequence: ticket, first: LogIndex::new(1) };
-        let stream = FrameCodec::segment(CLUSTER, ticket);
+        let codec = FrameCodec::segment(CLUSTER, ticket);
         let mut bytes = Vec::new();
         for frame in frames {
             let offset = bytes.len() as u64;
-            stream.encode(&mut bytes, offset, &frame.head(), |out| out.extend(frame.payload()));
+            codec.encode(&mut bytes, offset, &frame.header(), |out| out.extend(frame.payload()));
         }
         let mut ops = vec![DiskOp::Write { file, offset: 0, bytes }];
         if has_sync {
@@ -231,7 +231,7 @@ impl OracleHarness {
     }
 
     /// Returns a correct end state for the member.
-    pub(super) fn end_member(&self, member: u64) -> MemberEndState {
+    pub(super) fn member_end_state(&self, member: u64) -> MemberEndState {
         let read = |(key, kv): (&Key, &Arc<KeyValue>)| KeyRead {
             key: *key,
             serial: synod_record::decode_serial(&kv.value).expect("a client wrote it"),
@@ -240,9 +240,9 @@ impl OracleHarness {
         };
         MemberEndState {
             member: MemberId::new(member),
-            applied: at(9, 1),
+            applied: log_position(9, 1),
             digest: Digest::default(),
-            revision: Revision::new(self.newest),
+            revision: Revision::new(self.newest_revision),
             reads: self.keys.iter().map(read).collect(),
             records: Vec::new(),
         }
@@ -253,17 +253,17 @@ impl OracleHarness {
 pub(super) enum FakeFrame {
     Entry(LogPosition),
     HardState(u64, Option<u64>),
-    Last(LogPosition),
-    Unknown(LogPosition),
+    Truncate(LogPosition),
+    MaybeLost(LogPosition),
 }
 
 impl FakeFrame {
-    fn head(self) -> FrameHeader {
+    fn header(self) -> FrameHeader {
         let (kind, position) = match self {
             Self::Entry(position) => (FrameKind::Entry, position),
             Self::HardState(..) => (FrameKind::HardState, LogPosition::ZERO),
-            Self::Last(position) => (FrameKind::Last, position),
-            Self::Unknown(_) => (FrameKind::MaybeLost, LogPosition::ZERO),
+            Self::Truncate(position) => (FrameKind::Last, position),
+            Self::MaybeLost(_) => (FrameKind::MaybeLost, LogPosition::ZERO),
         };
         let LogPosition { term, index } = position;
         FrameHeader { kind, group: GroupId::new(1), batch_start: 0, index, term }
@@ -271,12 +271,12 @@ impl FakeFrame {
 
     fn payload(self) -> Vec<u8> {
         match self {
-            Self::Entry(_) | Self::Last(_) => Vec::new(),
+            Self::Entry(_) | Self::Truncate(_) => Vec::new(),
             Self::HardState(term, vote) => {
                 let (term, vote) = (Term::new(term), vote.map(MemberId::new));
                 encode_to_vec(&HardState { term, vote })
             }
-            Self::Unknown(position) => encode_to_vec(&position),
+            Self::MaybeLost(position) => encode_to_vec(&position),
         }
     }
 }
@@ -294,7 +294,7 @@ impl FakeLog {
     /// Creates a log with entries of these terms, for a cluster of three.
     pub(super) fn new(terms: &[u64]) -> Self {
         let entry = |(number, term): (usize, &u64)| EntrySummary {
-            position: at(number as u64 + 1, *term),
+            position: log_position(number as u64 + 1, *term),
             content_hash: 0,
             is_membership: false,
         };
@@ -342,9 +342,9 @@ impl FakeLog {
             commit: LogIndex::new(commit),
             applied,
             last: self.last(),
-            first_kept: LogIndex::new(1),
+            first_retained: LogIndex::new(1),
             snapshot: LogPosition::ZERO,
-            unknown: LogPosition::ZERO,
+            lost_up_to: LogPosition::ZERO,
         }
     }
 
@@ -383,7 +383,7 @@ pub(super) fn voters(members: &[u64]) -> Membership {
     Membership::new(members.iter().map(|member| MemberId::new(*member)))
 }
 
-pub(super) fn at(index: u64, term: u64) -> LogPosition {
+pub(super) fn log_position(index: u64, term: u64) -> LogPosition {
     LogPosition::new(Term::new(term), LogIndex::new(index))
 }
 
@@ -392,7 +392,7 @@ pub(super) fn matched(last: u64) -> MessageBody {
     MessageBody::AppendResponse { outcome, round: 1 }
 }
 
-pub(super) fn written(revision: u64) -> CallOutcome {
+pub(super) fn write_outcome(revision: u64) -> CallOutcome {
     CallOutcome::Written { revision: Revision::new(revision), succeeded: true, found: None }
 }
 
@@ -401,7 +401,7 @@ pub(super) fn condition_failed(revision: u64, found: Option<KeyRead>) -> CallOut
 }
 
 /// Builds a read outcome from tuples of key, serial, mod revision and create revision.
-pub(super) fn seen(revision: u64, reads: &[(Key, Serial, u64, u64)]) -> CallOutcome {
+pub(super) fn read_outcome(revision: u64, reads: &[(Key, Serial, u64, u64)]) -> CallOutcome {
     let reads = reads
         .iter()
         .map(|(key, serial, modified, created)| read(*key, *serial, *modified, *created));

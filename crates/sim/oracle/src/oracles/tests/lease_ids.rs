@@ -2,7 +2,7 @@
 
 use synod_record::{CallOutcome, LOCK_KEYS, NO_LEASE, StoreCall};
 
-use super::harness::{CheckResult, OracleHarness, failed_oracle, written};
+use super::harness::{CheckResult, OracleHarness, failed_oracle, write_outcome};
 
 const LEASE: CallOutcome = CallOutcome::Lease { id: 7, ttl_ms: 2000 };
 
@@ -13,7 +13,7 @@ fn claim(harness: &mut OracleHarness) -> CheckResult {
 fn attach(harness: &mut OracleHarness, serial: u64) {
     let op = harness.invoke(0, StoreCall::Attach { key: 3, id: 7, serial });
     harness.apply_with_lease(Some(7), &[(LOCK_KEYS + 3, Some(serial))]).expect("a write");
-    harness.respond(0, op, written(harness.newest())).expect("a valid response");
+    harness.respond(0, op, write_outcome(harness.newest_revision())).expect("a valid response");
 }
 
 fn delete(harness: &mut OracleHarness) -> CheckResult {
@@ -21,7 +21,7 @@ fn delete(harness: &mut OracleHarness) -> CheckResult {
 }
 
 /// Returns a history in which the first lease was broken and the second was just granted.
-fn granted_again() -> OracleHarness {
+fn harness_with_reused_id() -> OracleHarness {
     let mut harness = OracleHarness::new();
     claim(&mut harness).expect("a lease");
     attach(&mut harness, 10);
@@ -33,28 +33,29 @@ fn granted_again() -> OracleHarness {
 
 #[test]
 fn reused_id_gets_full_ttl() {
-    let expiry_signs: [fn(&mut OracleHarness) -> CheckResult; 3] = [claim, delete, |harness| {
-        harness.call(
-            0,
-            StoreCall::Attach { key: 3, id: 7, serial: 12 },
-            CallOutcome::Failed(NO_LEASE),
-        )
-    }];
-    for sign in expiry_signs {
-        let after = |millis| {
-            let mut harness = granted_again();
+    let actions_implying_expiry: [fn(&mut OracleHarness) -> CheckResult; 3] =
+        [claim, delete, |harness| {
+            harness.call(
+                0,
+                StoreCall::Attach { key: 3, id: 7, serial: 12 },
+                CallOutcome::Failed(NO_LEASE),
+            )
+        }];
+    for action in actions_implying_expiry {
+        let run_after_ms = |millis| {
+            let mut harness = harness_with_reused_id();
             attach(&mut harness, 11);
             harness.wait(millis);
-            sign(&mut harness)
+            action(&mut harness)
         };
-        assert_eq!(failed_oracle(after(1900)), "lease-ids");
-        after(2100).expect("the lease has expired");
+        assert_eq!(failed_oracle(run_after_ms(1900)), "lease-ids");
+        run_after_ms(2100).expect("the lease has expired");
     }
 }
 
 #[test]
 fn renewal_extends_lease() {
-    let mut harness = granted_again();
+    let mut harness = harness_with_reused_id();
     harness.wait(1500);
     harness.call(0, StoreCall::LeaseKeepAlive { lease: 7 }, LEASE).expect("a renewal");
     harness.wait(1500);

@@ -4,7 +4,7 @@ use synod_base::{Digest, Encode, LogIndex, LogPosition, MemberId, Term, decode_a
 use synod_raft::{Membership, MessageBody};
 
 use super::harness::{
-    CheckResult, FakeFrame, FakeLog, OracleHarness, at, failed_oracle, matched, voters,
+    CheckResult, FakeFrame, FakeLog, OracleHarness, failed_oracle, log_position, matched, voters,
 };
 use crate::cluster::RaftSummary;
 
@@ -21,7 +21,8 @@ fn three_members() -> OracleHarness {
 
 /// Makes `count` entries of term 1 durable on these members.
 fn persist_entries(harness: &mut OracleHarness, members: &[u64], count: u64) {
-    let frames: Vec<FakeFrame> = (1..=count).map(|index| FakeFrame::Entry(at(index, 1))).collect();
+    let frames: Vec<FakeFrame> =
+        (1..=count).map(|index| FakeFrame::Entry(log_position(index, 1))).collect();
     for member in members {
         harness.persist(*member, &frames);
     }
@@ -71,7 +72,10 @@ fn allows_late_leader_of_older_term() {
     let mut harness = three_members();
     let log = FakeLog::new(&[2]);
     for member in [1, 2] {
-        harness.persist(member, &[FakeFrame::HardState(2, Some(1)), FakeFrame::Entry(at(1, 2))]);
+        harness.persist(
+            member,
+            &[FakeFrame::HardState(2, Some(1)), FakeFrame::Entry(log_position(1, 2))],
+        );
     }
     harness.step(1, log.leader(2, 1), &log).expect("a commit in term 2");
     let empty = FakeLog::new(&[]);
@@ -132,8 +136,8 @@ fn detects_state_regression() {
     let regressions = [
         RaftSummary { term: Term::new(1), ..before },
         RaftSummary { vote: vote(3), ..before },
-        RaftSummary { commit: LogIndex::new(1), applied: at(1, 1), ..before },
-        RaftSummary { applied: at(1, 1), ..before },
+        RaftSummary { commit: LogIndex::new(1), applied: log_position(1, 1), ..before },
+        RaftSummary { applied: log_position(1, 1), ..before },
     ];
     for after in regressions {
         assert_eq!(failed_oracle(check(after)), "monotone", "{after:?}");
@@ -144,8 +148,13 @@ fn detects_state_regression() {
 fn restart_loses_only_unsynced_state() {
     let restart = |state: RaftSummary, log: &FakeLog| {
         let mut harness = three_members();
-        harness.persist(1, &[FakeFrame::HardState(3, Some(2)), FakeFrame::Entry(at(1, 3))]);
-        harness.write(1, &[FakeFrame::HardState(4, Some(1)), FakeFrame::Entry(at(2, 4))], true);
+        harness
+            .persist(1, &[FakeFrame::HardState(3, Some(2)), FakeFrame::Entry(log_position(1, 3))]);
+        harness.write(
+            1,
+            &[FakeFrame::HardState(4, Some(1)), FakeFrame::Entry(log_position(2, 4))],
+            true,
+        );
         harness.crash(1, false);
         harness.start(1, state, log)
     };
@@ -167,8 +176,11 @@ fn restart_loses_only_unsynced_state() {
 fn in_flight_truncation_may_survive() {
     let mut harness = three_members();
     persist_entries(&mut harness, &[1], 3);
-    let truncation =
-        [FakeFrame::HardState(2, None), FakeFrame::Last(at(1, 1)), FakeFrame::Entry(at(2, 2))];
+    let truncation = [
+        FakeFrame::HardState(2, None),
+        FakeFrame::Truncate(log_position(1, 1)),
+        FakeFrame::Entry(log_position(2, 2)),
+    ];
     harness.write(1, &truncation, true);
     harness.crash(1, false);
     let log = FakeLog::new(&[1, 2]);
@@ -182,13 +194,21 @@ fn in_flight_truncation_may_be_lost() {
     let mut harness = three_members();
     harness.persist(
         1,
-        &[FakeFrame::HardState(2, None), FakeFrame::Entry(at(1, 1)), FakeFrame::Entry(at(2, 1))],
+        &[
+            FakeFrame::HardState(2, None),
+            FakeFrame::Entry(log_position(1, 1)),
+            FakeFrame::Entry(log_position(2, 1)),
+        ],
     );
-    harness.write(1, &[FakeFrame::Last(at(1, 1)), FakeFrame::Entry(at(2, 2))], true);
+    harness.write(
+        1,
+        &[FakeFrame::Truncate(log_position(1, 1)), FakeFrame::Entry(log_position(2, 2))],
+        true,
+    );
     harness.crash(1, false);
     let log = FakeLog::new(&[1, 1]);
     harness.start(1, log.follower(2, 0), &log).expect("the truncation was lost");
-    harness.persist(1, &[FakeFrame::HardState(3, None), FakeFrame::Entry(at(3, 3))]);
+    harness.persist(1, &[FakeFrame::HardState(3, None), FakeFrame::Entry(log_position(3, 3))]);
     for last in [0, 3] {
         harness.send(1, 2, 3, matched(last)).expect("the log was never truncated");
     }
@@ -198,7 +218,11 @@ fn in_flight_truncation_may_be_lost() {
 fn recovered_state_needs_sync() {
     let check = |is_synced: bool| {
         let mut harness = three_members();
-        harness.write(1, &[FakeFrame::HardState(2, None), FakeFrame::Entry(at(1, 2))], true);
+        harness.write(
+            1,
+            &[FakeFrame::HardState(2, None), FakeFrame::Entry(log_position(1, 2))],
+            true,
+        );
         let log = FakeLog::new(&[2]);
         // The process is killed twice, and its writes stay in the page cache.
         for _ in 0..2 {
@@ -257,21 +281,22 @@ fn damaged_member_must_mark_lost_entries() {
         harness.start(2, state, &FakeLog::new(&[1]))
     };
     let state = RaftSummary { vote: vote(1), ..FakeLog::new(&[1]).follower(1, 0) };
-    restart(RaftSummary { unknown: at(3, 1), ..state }).expect("lost entries are marked unknown");
+    restart(RaftSummary { lost_up_to: log_position(3, 1), ..state })
+        .expect("lost entries are marked unknown");
     assert_eq!(failed_oracle(restart(state)), "acknowledged");
 }
 
 #[test]
-fn unknown_marker_survives_crash() {
-    let restart = |unknown: LogPosition| {
+fn maybe_lost_marker_survives_crash() {
+    let restart = |lost_up_to: LogPosition| {
         let mut harness = three_members();
-        harness.persist(2, &[FakeFrame::Unknown(at(3, 1))]);
+        harness.persist(2, &[FakeFrame::MaybeLost(log_position(3, 1))]);
         harness.crash(2, false);
         let log = FakeLog::new(&[]);
-        let state = RaftSummary { vote: vote(1), unknown, ..log.follower(1, 0) };
+        let state = RaftSummary { vote: vote(1), lost_up_to, ..log.follower(1, 0) };
         harness.start(2, state, &log)
     };
-    restart(at(3, 1)).expect("the marker is retained");
+    restart(log_position(3, 1)).expect("the marker is retained");
     assert_eq!(failed_oracle(restart(LogPosition::ZERO)), "acknowledged");
 }
 
@@ -280,9 +305,9 @@ fn detects_misordered_indices() {
     let log = FakeLog::new(&[1, 1]);
     let check = |state| failed_oracle(three_members().step(1, state, &log));
     let good = log.follower(1, 0);
-    assert_eq!(check(RaftSummary { applied: at(1, 1), ..good }), "order");
-    assert_eq!(check(RaftSummary { snapshot: at(1, 1), ..good }), "order");
-    assert_eq!(check(RaftSummary { first_kept: LogIndex::new(2), ..good }), "order");
+    assert_eq!(check(RaftSummary { applied: log_position(1, 1), ..good }), "order");
+    assert_eq!(check(RaftSummary { snapshot: log_position(1, 1), ..good }), "order");
+    assert_eq!(check(RaftSummary { first_retained: LogIndex::new(2), ..good }), "order");
 }
 
 #[test]
@@ -305,7 +330,8 @@ fn raft_5_4_2_detects_commit_of_older_term() {
         let log = FakeLog::new(terms);
         let mut harness = three_members();
         for member in [1, 2] {
-            let entries = (1..).zip(terms).map(|(index, term)| FakeFrame::Entry(at(index, *term)));
+            let entries =
+                (1..).zip(terms).map(|(index, term)| FakeFrame::Entry(log_position(index, *term)));
             let frames: Vec<FakeFrame> =
                 [FakeFrame::HardState(2, Some(1))].into_iter().chain(entries).collect();
             harness.persist(member, &frames);
@@ -318,11 +344,11 @@ fn raft_5_4_2_detects_commit_of_older_term() {
 }
 
 #[test]
-fn unknown_entries_count_toward_quorum() {
+fn maybe_lost_entries_count_toward_quorum() {
     let log = FakeLog::new(&[1]);
     let mut harness = three_members();
     persist_entries(&mut harness, &[1], 1);
-    harness.persist(2, &[FakeFrame::Unknown(at(1, 1))]);
+    harness.persist(2, &[FakeFrame::MaybeLost(log_position(1, 1))]);
     harness.step(1, log.leader(1, 1), &log).expect("an acknowledgement was in flight");
 }
 
@@ -387,7 +413,7 @@ fn detects_digest_mismatch() {
 #[test]
 fn detects_ack_before_sync() {
     let mut harness = three_members();
-    harness.write(2, &[FakeFrame::Entry(at(1, 1))], true);
+    harness.write(2, &[FakeFrame::Entry(log_position(1, 1))], true);
     assert_eq!(failed_oracle(harness.send(2, 1, 1, matched(1))), "durability");
     harness.complete_job(2).expect("jobs complete in order");
     harness.send(2, 1, 1, matched(1)).expect("the entry is durable");
@@ -396,7 +422,7 @@ fn detects_ack_before_sync() {
 #[test]
 fn unsynced_write_is_not_durable() {
     let mut harness = three_members();
-    harness.write(2, &[FakeFrame::Entry(at(1, 1))], false);
+    harness.write(2, &[FakeFrame::Entry(log_position(1, 1))], false);
     harness.complete_job(2).expect("jobs complete in order");
     assert_eq!(failed_oracle(harness.send(2, 1, 1, matched(1))), "durability");
 }
@@ -436,7 +462,8 @@ fn detects_term_or_vote_sent_before_sync() {
 
 #[test]
 fn snapshot_ack_needs_snapshot_and_log_reset() {
-    let done = || MessageBody::SnapshotResponse { snapshot: at(5, 1), next: 100, is_done: true };
+    let done =
+        || MessageBody::SnapshotResponse { snapshot: log_position(5, 1), next: 100, is_done: true };
     let check = |frames: &[FakeFrame], has_snapshot: bool| {
         let mut harness = three_members();
         if has_snapshot {
@@ -445,14 +472,14 @@ fn snapshot_ack_needs_snapshot_and_log_reset() {
         harness.persist(2, frames);
         harness.send(2, 1, 1, done())
     };
-    check(&[FakeFrame::Last(at(5, 1))], true).expect("both are durable");
+    check(&[FakeFrame::Truncate(log_position(5, 1))], true).expect("both are durable");
     assert_eq!(
-        failed_oracle(check(&[FakeFrame::Last(at(5, 1))], false)),
+        failed_oracle(check(&[FakeFrame::Truncate(log_position(5, 1))], false)),
         "durability",
         "no snapshot"
     );
     assert_eq!(
-        failed_oracle(check(&[FakeFrame::Entry(at(1, 1))], true)),
+        failed_oracle(check(&[FakeFrame::Entry(log_position(1, 1))], true)),
         "durability",
         "the old log"
     );
@@ -465,7 +492,8 @@ fn only_conflicting_snapshot_discards_log() {
         persist_entries(&mut harness, &[2], 3);
         let log = FakeLog::new(&[1, term]);
         for member in [1, 3] {
-            let frames = [FakeFrame::Entry(at(1, 1)), FakeFrame::Entry(at(2, term))];
+            let frames =
+                [FakeFrame::Entry(log_position(1, 1)), FakeFrame::Entry(log_position(2, term))];
             harness.persist(member, &[FakeFrame::HardState(term, Some(1))]);
             harness.persist(member, &frames);
         }
@@ -474,8 +502,8 @@ fn only_conflicting_snapshot_discards_log() {
         harness.crash(2, false);
         let state = RaftSummary {
             vote: vote(1),
-            snapshot: at(2, term),
-            first_kept: LogIndex::new(3),
+            snapshot: log_position(2, term),
+            first_retained: LogIndex::new(3),
             ..log.follower(term, 2)
         };
         harness.start(2, state, &log)
@@ -487,7 +515,7 @@ fn only_conflicting_snapshot_discards_log() {
 #[test]
 fn detects_entry_durable_before_term() {
     let mut harness = three_members();
-    harness.write(2, &[FakeFrame::Entry(at(1, 2)), FakeFrame::HardState(2, None)], true);
+    harness.write(2, &[FakeFrame::Entry(log_position(1, 2)), FakeFrame::HardState(2, None)], true);
     assert_eq!(failed_oracle(harness.complete_job(2)), "durability");
 }
 
@@ -498,7 +526,7 @@ fn sole_voter_commits_after_sync() {
         let empty = FakeLog::new(&[]).with_membership(voters(&[1]));
         harness.start(1, empty.follower(0, 0), &empty)?;
         harness.persist(1, &[FakeFrame::HardState(1, Some(1))]);
-        harness.write(1, &[FakeFrame::Entry(at(1, 1))], true);
+        harness.write(1, &[FakeFrame::Entry(log_position(1, 1))], true);
         if is_durable {
             harness.complete_job(1)?;
         }
@@ -512,8 +540,8 @@ fn sole_voter_commits_after_sync() {
 #[test]
 fn detects_reordered_disk_jobs() {
     let mut harness = three_members();
-    harness.write(1, &[FakeFrame::Entry(at(1, 1))], true);
-    harness.write(1, &[FakeFrame::Entry(at(2, 1))], true);
+    harness.write(1, &[FakeFrame::Entry(log_position(1, 1))], true);
+    harness.write(1, &[FakeFrame::Entry(log_position(2, 1))], true);
     assert_eq!(failed_oracle(harness.complete_job(1)), "disk-order");
 }
 
@@ -538,7 +566,7 @@ fn detects_apply_before_sync() {
         let log = FakeLog::new(&[1]);
         harness.step(1, log.leader(1, 1), &log)?;
         if is_durable {
-            harness.persist(3, &[FakeFrame::Entry(at(1, 1))]);
+            harness.persist(3, &[FakeFrame::Entry(log_position(1, 1))]);
         }
         harness.step(3, log.follower(1, 1), &log)
     };

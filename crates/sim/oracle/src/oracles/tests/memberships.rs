@@ -3,7 +3,9 @@
 use synod_base::{Bytes, Encode, LogIndex, MemberId, decode_all, encode_to_vec};
 use synod_raft::{Membership, MessageBody, SnapshotMeta};
 
-use super::harness::{CheckResult, FakeFrame, FakeLog, OracleHarness, at, failed_oracle, voters};
+use super::harness::{
+    CheckResult, FakeFrame, FakeLog, OracleHarness, failed_oracle, log_position, voters,
+};
 use crate::cluster::RaftSummary;
 
 /// Returns a joint membership in which member 4 replaces member 3.
@@ -27,16 +29,20 @@ fn joint_cluster() -> (OracleHarness, FakeLog) {
     }
     let log = FakeLog::new(&[1, 1]).with_membership_at(2, joint());
     for member in [1, 2] {
-        harness.persist(member, &[FakeFrame::Entry(at(1, 1)), FakeFrame::Entry(at(2, 1))]);
+        harness.persist(
+            member,
+            &[FakeFrame::Entry(log_position(1, 1)), FakeFrame::Entry(log_position(2, 1))],
+        );
     }
     harness.step(1, log.leader(1, 0), &log).expect("a change of the membership");
     harness.step(1, log.leader(1, 2), &log).expect("it is committed");
     (harness, log)
 }
 
-fn send(index: u64, membership: Membership) -> CheckResult {
+fn send_snapshot(index: u64, membership: Membership) -> CheckResult {
     let (mut harness, _) = joint_cluster();
-    let snapshot = SnapshotMeta { position: at(index, 1), membership, len: 1, checksum: 0 };
+    let snapshot =
+        SnapshotMeta { position: log_position(index, 1), membership, len: 1, checksum: 0 };
     let bytes = Bytes::from(&[0][..]);
     harness.send(1, 3, 1, MessageBody::SnapshotChunk { snapshot, offset: 0, digest: 0, bytes })
 }
@@ -45,8 +51,8 @@ fn send(index: u64, membership: Membership) -> CheckResult {
 fn restore(member: u64, membership: Membership) -> CheckResult {
     let (mut harness, log) = joint_cluster();
     let state = RaftSummary {
-        first_kept: LogIndex::new(3),
-        snapshot: at(2, 1),
+        first_retained: LogIndex::new(3),
+        snapshot: log_position(2, 1),
         vote: (member == 3).then(|| MemberId::new(1)),
         ..log.follower(1, 2)
     };
@@ -56,15 +62,15 @@ fn restore(member: u64, membership: Membership) -> CheckResult {
 
 #[test]
 fn snapshot_carries_membership_of_last_entry() {
-    send(1, voters(&[1, 2, 3])).expect("the change came later");
-    send(2, joint()).expect("both halves");
+    send_snapshot(1, voters(&[1, 2, 3])).expect("the change came later");
+    send_snapshot(2, joint()).expect("both halves");
     for (index, wrong) in [
         (1, joint()),
         (2, joint().without_outgoing()),
         (2, voters(&[1, 2, 3])),
         (2, Membership::default()),
     ] {
-        assert_eq!(failed_oracle(send(index, wrong)), "membership-in-force");
+        assert_eq!(failed_oracle(send_snapshot(index, wrong)), "membership-in-force");
     }
 }
 

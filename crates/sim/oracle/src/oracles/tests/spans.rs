@@ -2,7 +2,9 @@
 
 use synod_record::{KeySpan, StoreCall};
 
-use super::harness::{OracleHarness, condition_failed, event, failed_oracle, seen, written};
+use super::harness::{
+    OracleHarness, condition_failed, event, failed_oracle, read_outcome, write_outcome,
+};
 
 const SPAN: KeySpan = KeySpan { start: 1, end: 3 };
 
@@ -26,7 +28,7 @@ fn checks_span_reads() {
     ] {
         for len in 0..=3 {
             let get = StoreCall::GetSpan { span: SPAN, offset, limit, linearizable: true };
-            let result = three_keys().call(0, get, seen(4, &all[..len]));
+            let result = three_keys().call(0, get, read_outcome(4, &all[..len]));
             let expected = (expected_len != Some(len)).then_some("spans");
             assert_eq!(
                 result.err().map(|violation| violation.oracle),
@@ -43,7 +45,7 @@ fn checks_span_deletes() {
         let mut harness = three_keys();
         let op = harness.invoke(0, StoreCall::DeleteSpan { span: SPAN });
         harness.apply(keys)?;
-        harness.respond(0, op, written(5))
+        harness.respond(0, op, write_outcome(5))
     };
     delete(&[(1, None), (2, None)]).expect("the span");
     assert_eq!(failed_oracle(delete(&[(1, None)])), "spans");
@@ -55,15 +57,15 @@ fn checks_span_deletes() {
 
 #[test]
 fn checks_span_compares() {
-    let put = |changed, is_done: bool| {
+    let put = |changed_key, succeeded: bool| {
         let mut harness = three_keys();
-        harness.put(1, changed, 40).expect("a write that client 0 does not know of");
+        harness.put(1, changed_key, 40).expect("a write that client 0 does not know of");
         let op = harness.invoke(0, StoreCall::PutIfSpan { span: SPAN, key: 0, serial: 50 });
-        if !is_done {
+        if !succeeded {
             return harness.respond(0, op, condition_failed(5, None));
         }
         harness.apply(&[(0, Some(50))])?;
-        harness.respond(0, op, written(6))
+        harness.respond(0, op, write_outcome(6))
     };
     put(2, false).expect("a key of the span has changed");
     put(3, true).expect("only the end has changed");
@@ -79,7 +81,7 @@ fn checks_span_watches() {
         harness.watch(1, 2);
         let put =
             |key: &u32| event(u64::from(*key) + 1, *key, Some(u64::from(*key) * 10), None, None);
-        harness.batch(1, &keys.iter().map(put).collect::<Vec<_>>(), 4)
+        harness.deliver_batch(1, &keys.iter().map(put).collect::<Vec<_>>(), 4)
     };
     watch(&[1, 2]).expect("the span");
     for wrong in [&[1][..], &[2], &[1, 2, 3]] {

@@ -26,9 +26,9 @@ impl DirectoryImage for EmptyDirectory {
 fn step(output_count: usize) -> CheckResult {
     let member = MemberId::new(1);
     let identity = StoreIdentity { cluster: ClusterId::new(7), member };
-    let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
+    let bootstrap = BootstrapConfig { identity, membership: Membership::new([member]) };
     let (replica, _) =
-        Replica::open(Time::ZERO, ReplicaOptions::default(), fresh, 1, &EmptyDirectory)
+        Replica::open(Time::ZERO, ReplicaOptions::default(), bootstrap, 1, &EmptyDirectory)
             .expect("an empty directory opens");
     let mut harness = OracleHarness::new();
     let started = Observation::Started { member, replica: &replica };
