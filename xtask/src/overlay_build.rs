@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context, anyhow};
-use synod_overlay::{FOLDER, LIAR_FOLDER, apply, read_all, switch_on};
+use synod_overlay::{BYZANTINE_FOLDER, FOLDER, apply, read_all, switch_on};
 
 use crate::{build, cargo};
 
@@ -35,7 +35,7 @@ pub(crate) fn program(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
 /// never overwrites the honest binary.
 pub(crate) fn liar(root: &Path) -> anyhow::Result<PathBuf> {
     let (dir, mut patched) =
-        (cargo::target_dir(root).join("liar"), patched_files(root, LIAR_FOLDER)?);
+        (cargo::target_dir(root).join("liar"), patched_files(root, BYZANTINE_FOLDER)?);
     switch_on(&mut patched, "L1");
     write_copy(root, &dir.join("source"), patched)?;
     build::program_in(&dir.join("source"), &dir.join("target"), "synod", "dev")

@@ -9,11 +9,11 @@ use crate::switch::pack;
 use crate::{CodeAddition, CodeReplacement, Overlay, OverlayError, OverlayErrorKind};
 
 /// A bug may leave a variable unused, or code unreachable.
-const ALLOW: &str = "#![allow(warnings)] ";
+const ALLOW_WARNINGS: &str = "#![allow(warnings)] ";
 /// The crate root that the switch module is appended to.
-const BASE: &str = "crates/core/base/src/lib.rs";
+const BASE_CRATE_ROOT: &str = "crates/core/base/src/lib.rs";
 /// The binary that selects a bug.
-const PROGRAM: &str = "crates/sim/lab/src/bin/mutants.rs";
+const MUTANTS_BINARY: &str = "crates/sim/lab/src/bin/mutants.rs";
 
 /// One bug's edit of a byte range. An insertion has an empty range.
 #[derive(Debug)]
@@ -33,40 +33,40 @@ pub fn apply(
     read: impl Fn(&str) -> Option<String>,
 ) -> Result<BTreeMap<String, String>, Vec<OverlayError>> {
     let mut errors = Vec::new();
-    let mut changes: BTreeMap<&str, Vec<SourceEdit<'_>>> = BTreeMap::new();
+    let mut edits: BTreeMap<&str, Vec<SourceEdit<'_>>> = BTreeMap::new();
     for overlay in overlays {
         let id = overlay.id.as_str();
         let replacements = overlay
             .replacements
             .iter()
-            .map(|edit| (&edit.path, find_replacement(edit, &read), &edit.wrong));
+            .map(|edit| (&edit.path, find_replacement(edit, &read), &edit.mutated));
         let additions = overlay
             .additions
             .iter()
             .map(|edit| (&edit.path, find_insertion_point(edit, &read), &edit.text));
         for (path, found, text) in replacements.chain(additions) {
             match found {
-                Ok(range) => changes.entry(path).or_default().push(SourceEdit { range, id, text }),
+                Ok(range) => edits.entry(path).or_default().push(SourceEdit { range, id, text }),
                 Err(problem) => errors.push(OverlayError { id: id.to_owned(), problem }),
             }
         }
     }
-    for (path, changes) in &mut changes {
+    for (path, edits) in &mut edits {
         // At the same offset, sort insertions first, then outer replacements before nested ones.
-        changes.sort_by_key(|SourceEdit { range, .. }| {
+        edits.sort_by_key(|SourceEdit { range, .. }| {
             (range.start, !range.is_empty(), Reverse(range.end))
         });
-        errors.extend(overlaps(path, changes));
+        errors.extend(overlaps(path, edits));
     }
     if !errors.is_empty() {
         return Err(errors);
     }
     let mut patched: BTreeMap<String, String> = BTreeMap::new();
-    for (path, changes) in &changes {
+    for (path, edits) in &edits {
         let text = read(path).expect("file was read above");
         patched.insert(
             (*path).to_owned(),
-            format!("{ALLOW}{}", render(&text, 0..text.len(), changes)),
+            format!("{ALLOW_WARNINGS}{}", render(&text, 0..text.len(), edits)),
         );
     }
     patched.extend(wire_switch(read));
@@ -76,7 +76,7 @@ pub fn apply(
 /// Changes the output of [`apply`] so that bug `id` is on from the start, for binaries that do not
 /// select one.
 pub fn switch_on(patched: &mut BTreeMap<String, String>, id: &str) {
-    if let Some(base) = patched.get_mut(BASE) {
+    if let Some(base) = patched.get_mut(BASE_CRATE_ROOT) {
         *base = base.replace("AtomicU64::new(0)", &format!("AtomicU64::new({})", pack(id)));
     }
 }
@@ -85,10 +85,10 @@ pub fn switch_on(patched: &mut BTreeMap<String, String>, id: &str) {
 fn wire_switch(read: impl Fn(&str) -> Option<String>) -> impl Iterator<Item = (String, String)> {
     let switch =
         include_str!("switch.rs").replace("HAS_MUTANTS: bool = false", "HAS_MUTANTS: bool = true");
-    let base = read(BASE).map(|text| format!("{text}\npub mod switch {{\n{switch}}}\n"));
-    let program =
-        read(PROGRAM).map(|text| text.replace("synod_overlay::switch", "synod_base::switch"));
-    let files = [(BASE, base), (PROGRAM, program)];
+    let base = read(BASE_CRATE_ROOT).map(|text| format!("{text}\npub mod switch {{\n{switch}}}\n"));
+    let program = read(MUTANTS_BINARY)
+        .map(|text| text.replace("synod_overlay::switch", "synod_base::switch"));
+    let files = [(BASE_CRATE_ROOT, base), (MUTANTS_BINARY, program)];
     files.into_iter().filter_map(|(path, text)| Some((path.to_owned(), text?)))
 }
 
@@ -113,10 +113,10 @@ fn find_replacement(
     let path = &replacement.path;
     let text = read_source(path, read)?;
     let Some(within) = &replacement.within else {
-        return find_once("right", &replacement.right, &text, path);
+        return find_once("right", &replacement.original, &text, path);
     };
     let outer = find_once("within", within, &text, path)?;
-    let inner = find_once("right", &replacement.right, &text[outer.clone()], "`within`")?;
+    let inner = find_once("right", &replacement.original, &text[outer.clone()], "`within`")?;
     Ok(outer.start + inner.start..outer.start + inner.end)
 }
 
@@ -140,11 +140,11 @@ fn find_once(
     text: &str,
     path: &str,
 ) -> Result<Range<usize>, OverlayErrorKind> {
-    let squeeze = |text: &str| text.split_ascii_whitespace().collect::<String>();
-    let (snippet, squeezed) = (squeeze(snippet), squeeze(text));
+    let strip_whitespace = |text: &str| text.split_ascii_whitespace().collect::<String>();
+    let (snippet, stripped_text) = (strip_whitespace(snippet), strip_whitespace(text));
     let offsets: Vec<usize> =
         (0..text.len()).filter(|offset| !text.as_bytes()[*offset].is_ascii_whitespace()).collect();
-    let mut found = squeezed.match_indices(&snippet).filter(|_| !snippet.is_empty());
+    let mut found = stripped_text.match_indices(&snippet).filter(|_| !snippet.is_empty());
     match (found.next(), found.count()) {
         (None, _) => Err(OverlayErrorKind::SnippetNotFound { key, path: path.to_owned() }),
         (Some((start, _)), 0) => Ok(offsets[start]..offsets[start + snippet.len() - 1] + 1),
@@ -155,43 +155,47 @@ fn find_once(
 }
 
 /// Returns an error for each edit that starts inside another and ends outside it.
-fn overlaps(path: &str, changes: &[SourceEdit<'_>]) -> Vec<OverlayError> {
-    let crossed = |(index, change): (usize, &SourceEdit<'_>)| {
-        let Range { start, end } = change.range;
+fn overlaps(path: &str, edits: &[SourceEdit<'_>]) -> Vec<OverlayError> {
+    let overlap_error = |(index, edit): (usize, &SourceEdit<'_>)| {
+        let Range { start, end } = edit.range;
         let other =
-            changes[..index].iter().find(|other| (start + 1..end).contains(&other.range.end))?;
+            edits[..index].iter().find(|other| (start + 1..end).contains(&other.range.end))?;
         let problem =
             OverlayErrorKind::Overlap { other: other.id.to_owned(), path: path.to_owned() };
-        Some(OverlayError { id: change.id.to_owned(), problem })
+        Some(OverlayError { id: edit.id.to_owned(), problem })
     };
-    changes.iter().enumerate().filter_map(crossed).collect()
+    edits.iter().enumerate().filter_map(overlap_error).collect()
 }
 
 /// Renders `text[span]` with `changes`, which must be sorted and lie within `span`.
-fn render(text: &str, span: Range<usize>, mut changes: &[SourceEdit<'_>]) -> String {
+fn render(text: &str, span: Range<usize>, mut edits: &[SourceEdit<'_>]) -> String {
     let mut patched = String::new();
-    let mut done = span.start;
-    while let Some((SourceEdit { range, id, text: new }, rest)) = changes.split_first() {
-        patched.push_str(&text[done..range.start]);
-        let inside;
-        (inside, changes) =
+    let mut copied_end = span.start;
+    while let Some((SourceEdit { range, id, text: new }, rest)) = edits.split_first() {
+        patched.push_str(&text[copied_end..range.start]);
+        let nested_edits;
+        (nested_edits, edits) =
             rest.split_at(rest.partition_point(|next| next.range.start < range.end));
         if range.is_empty() {
             write!(patched, "\n{new}\n")
         } else {
-            let right = render(text, range.clone(), inside);
+            let original = render(text, range.clone(), nested_edits);
             // Without parentheses, an `if` at the start of a statement would end the expression.
             let is_statement = text[range.clone()].ends_with([';', '}']);
             let (open, close) = if is_statement { ("", "") } else { ("(", ")") };
             write!(
                 patched,
-                "{open}if synod_base::switch::is_on({id:?}) {{\n{new}\n}} else {{\n{right}\n}}{close}"
+                "{open}if synod_base::switch::is_on({id:?}) {{\n\
+                 {new}\n\
+                 }} else {{\n\
+                 {original}\n\
+                 }}{close}"
             )
         }
         .expect("writing to a String cannot fail");
-        done = range.end;
+        copied_end = range.end;
     }
-    patched + &text[done..span.end]
+    patched + &text[copied_end..span.end]
 }
 
 #[cfg(test)]
@@ -206,8 +210,8 @@ mod tests {
             PATH => {
                 "fn grant() {\n    keep(vote);\n    is_free && is_new\n}\nfn lose() { keep(1) }\n"
             }
-            BASE => "mod id;\n",
-            PROGRAM => "use synod_overlay::switch;",
+            BASE_CRATE_ROOT => "mod id;\n",
+            MUTANTS_BINARY => "use synod_overlay::switch;",
             "crates/core/raft/Cargo.toml" | "crates/engine/net/Cargo.toml" => "synod-base = 1",
             "crates/core/routing/Cargo.toml" => "http = 1",
             "crates/core/routing/src/a.rs" | "crates/engine/net/src/a.rs" => "a",
@@ -216,9 +220,9 @@ mod tests {
         Some(text.to_owned())
     }
 
-    fn bug(id: &str, path: &str, right: &str, mutated: &str) -> Overlay {
+    fn bug(id: &str, path: &str, original: &str, mutated: &str) -> Overlay {
         let text = format!(
-            "what = 'it'\n[[place]]\npath = '{path}'\nright = '{right}'\nwrong = '{mutated}'"
+            "what = 'it'\n[[place]]\npath = '{path}'\nright = '{original}'\nwrong = '{mutated}'"
         );
         Overlay::parse(id, &text).expect("valid overlay")
     }
@@ -249,9 +253,13 @@ mod tests {
     #[test]
     fn wires_shared_switch() {
         let patched = apply(&[], read).expect("empty list applies");
-        assert!(patched[BASE].starts_with("mod id;\n\npub mod switch {"), "{}", patched[BASE]);
-        assert!(patched[BASE].contains("pub const HAS_MUTANTS: bool = true;"));
-        assert_eq!(patched[PROGRAM], "use synod_base::switch;");
+        assert!(
+            patched[BASE_CRATE_ROOT].starts_with("mod id;\n\npub mod switch {"),
+            "{}",
+            patched[BASE_CRATE_ROOT]
+        );
+        assert!(patched[BASE_CRATE_ROOT].contains("pub const HAS_MUTANTS: bool = true;"));
+        assert_eq!(patched[MUTANTS_BINARY], "use synod_base::switch;");
     }
 
     #[test]
@@ -290,11 +298,12 @@ mod tests {
 
     #[test]
     fn errors_name_file_and_fix() {
-        let error_for = |path, right| apply_error(&[bug("R2", path, right, "")]);
-        let gone = error_for(PATH, "keep(votes)");
+        let error_for = |path, original| apply_error(&[bug("R2", path, original, "")]);
+        let not_found_error = error_for(PATH, "keep(votes)");
         assert!(
-            gone.starts_with("crates/sim/lab/overlays/R2.toml: `right` does not occur in"),
-            "{gone}"
+            not_found_error
+                .starts_with("crates/sim/lab/overlays/R2.toml: `right` does not occur in"),
+            "{not_found_error}"
         );
         assert!(
             error_for("crates/core/raft/src/gone.rs", "a")

@@ -4,4 +4,4 @@
 pub const FOLDER: &str = "crates/sim/lab/overlays";
 
 /// Contains the overlay that makes a PBFT member Byzantine.
-pub const LIAR_FOLDER: &str = "crates/sim/lab/liar";
+pub const BYZANTINE_FOLDER: &str = "crates/sim/lab/liar";

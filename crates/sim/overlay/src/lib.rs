@@ -15,5 +15,5 @@ pub mod switch;
 pub use apply::{apply, switch_on};
 pub use bug_id::BugId;
 pub use error::{OverlayError, OverlayErrorKind};
-pub use folders::{FOLDER, LIAR_FOLDER};
+pub use folders::{BYZANTINE_FOLDER, FOLDER};
 pub use overlay::{CodeAddition, CodeReplacement, Overlay, read_all};

@@ -23,7 +23,7 @@ pub struct Overlay {
     /// Supporting code that the replacements need.
     pub additions: Vec<CodeAddition>,
     /// If the bug has no effect in Synod, the reason.
-    pub harmless: Option<String>,
+    pub harmless_reason: Option<String>,
 }
 
 /// Code that a bug inserts unconditionally, such as a field, its initializer or a function.
@@ -44,9 +44,9 @@ pub struct CodeReplacement {
     /// A unique enclosing snippet, needed if `right` is not unique.
     pub within: Option<String>,
     /// The original code: an expression or whole statements.
-    pub right: String,
+    pub original: String,
     /// The code with the bug.
-    pub wrong: String,
+    pub mutated: String,
 }
 
 /// Reads all overlays in `dir`, sorted by id.
@@ -107,7 +107,7 @@ fn parse(id: &str, text: &str) -> Result<Overlay, OverlayErrorKind> {
         oracles: optional(table, "oracles").unwrap_or_default(),
         replacements: replacements.iter().map(parse_replacement).collect::<Result<_, _>>()?,
         additions: additions.into_iter().flatten().map(parse_addition).collect::<Result<_, _>>()?,
-        harmless: optional(table, "harmless"),
+        harmless_reason: optional(table, "harmless"),
     })
 }
 
@@ -122,15 +122,15 @@ fn parse_addition(table: &Table) -> Result<CodeAddition, OverlayErrorKind> {
 
 fn parse_replacement(table: &Table) -> Result<CodeReplacement, OverlayErrorKind> {
     reject_unknown_keys(table, &["path", "within", "right", "wrong"])?;
-    let right = required(table, "right")?.trim().to_owned();
-    if right.is_empty() {
+    let original = required(table, "right")?.trim().to_owned();
+    if original.is_empty() {
         return Err(OverlayErrorKind::MissingKey("right"));
     }
     Ok(CodeReplacement {
         path: required(table, "path")?,
         within: optional(table, "within"),
-        right,
-        wrong: required(table, "wrong")?.trim().to_owned(),
+        original,
+        mutated: required(table, "wrong")?.trim().to_owned(),
     })
 }
 
@@ -175,7 +175,10 @@ wrong = 'None'
         assert_eq!((overlay.id.as_str(), overlay.tier), ("R64", 'E'));
         assert_eq!((overlay.source.as_str(), overlay.oracles.as_str()), ("somebody #7", "I"));
         let replacement = &overlay.replacements[0];
-        assert_eq!((replacement.right.as_str(), replacement.wrong.as_str()), ("self.vote", "None"));
+        assert_eq!(
+            (replacement.original.as_str(), replacement.mutated.as_str()),
+            ("self.vote", "None")
+        );
         assert_eq!(replacement.within, None);
     }
 

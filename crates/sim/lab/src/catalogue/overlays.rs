@@ -32,6 +32,6 @@ fn bug_from_overlay(overlay: &'static Overlay) -> KnownBug {
         description: &overlay.description,
         oracles: &overlay.oracles,
         source: &overlay.source,
-        inapplicable: overlay.harmless.as_deref(),
+        inapplicable: overlay.harmless_reason.as_deref(),
     }
 }

@@ -21,7 +21,7 @@ fn mutants_page_is_up_to_date() {
 #[test]
 fn overlays_apply_cleanly() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-    for dir in [synod_overlay::FOLDER, synod_overlay::LIAR_FOLDER] {
+    for dir in [synod_overlay::FOLDER, synod_overlay::BYZANTINE_FOLDER] {
         let overlays = synod_overlay::read_all(&root.join(dir));
         let overlays = overlays.unwrap_or_else(|error| panic!("{error}"));
         if let Err(errors) =
