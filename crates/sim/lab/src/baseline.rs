@@ -42,7 +42,7 @@ pub fn tuning(script: &Script) -> Tuning {
         snapshot_chunk_bytes: 8 << 10,
         append_bytes_max: 64 << 10,
         in_flight_max: 64,
-        kept_bytes_max: 1 << 20,
+        retained_bytes_max: 1 << 20,
         uncommitted_bytes_max: 1 << 20,
         history_revisions: 100_000,
         sessions_max: 0,
@@ -50,9 +50,9 @@ pub fn tuning(script: &Script) -> Tuning {
         replay_bytes_max: 0,
         client_timeout_us: script.tuning.client_timeout_us,
         wait_max_us: script.tuning.wait_max_us,
-        clients_stay_near: script.tuning.clients_stay_near,
+        clients_prefer_own_zone: script.tuning.clients_prefer_own_zone,
         feature_level: script.tuning.feature_level,
-        upgraded_us: 0,
+        upgrade_at_us: 0,
         record_file_bytes: 0,
     }
 }

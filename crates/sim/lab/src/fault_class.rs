@@ -88,13 +88,13 @@ impl FaultClass {
                 | OperatorAction::Replace { .. },
             )
             | Fault::Cloned { .. }
-            | Fault::Comeback { .. }
-            | Fault::Copied { .. }
-            | Fault::Forced { .. }
-            | Fault::Forged { .. }
-            | Fault::PutBack { .. }
-            | Fault::Reborn { .. }
-            | Fault::Restored { .. }
+            | Fault::RestartRemoved { .. }
+            | Fault::CopyDirectory { .. }
+            | Fault::ForceNewCluster { .. }
+            | Fault::ForgeIncarnations { .. }
+            | Fault::RollBackDirectory { .. }
+            | Fault::RestartEmpty { .. }
+            | Fault::RestoreBackup { .. }
             | Fault::Wipe { .. } => Self::Membership,
             Fault::Operator(
                 OperatorAction::Restart { .. }
@@ -103,10 +103,10 @@ impl FaultClass {
             ) => Self::Operator,
             Fault::Partition { .. } => Self::Partition,
             Fault::Pause { .. } | Fault::TimerStarvation { .. } => Self::Pause,
-            Fault::Rot { .. }
+            Fault::BitRot { .. }
             | Fault::SectorSwap { .. }
             | Fault::SegmentLost { .. }
-            | Fault::SnapshotRot { .. } => Self::Corruption,
+            | Fault::SnapshotBitRot { .. } => Self::Corruption,
         }
     }
 }

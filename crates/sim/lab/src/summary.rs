@@ -46,10 +46,10 @@ fn describe_fault(fault: &Fault) -> String {
             format!("n{member}'s clock jumps {} {sign}", DisplaySeconds(by_us.unsigned_abs()))
         }
         Fault::Cloned { member } => format!("n{member} is cloned"),
-        Fault::Forced { member, .. } => format!("a new cluster is forced from n{member}"),
-        Fault::Restored { member } => format!("a new cluster is restored from n{member}"),
-        Fault::Copied { member } => format!("n{member}'s directory is copied"),
-        Fault::Comeback { member } => format!("n{member} restarts after its removal"),
+        Fault::ForceNewCluster { member, .. } => format!("a new cluster is forced from n{member}"),
+        Fault::RestoreBackup { member } => format!("a new cluster is restored from n{member}"),
+        Fault::CopyDirectory { member } => format!("n{member}'s directory is copied"),
+        Fault::RestartRemoved { member } => format!("n{member} restarts after its removal"),
         Fault::Crash { member, keep, down_us } => {
             let retention_text = match keep {
                 CrashRetention::All => "keeps all writes",
@@ -66,12 +66,12 @@ fn describe_fault(fault: &Fault) -> String {
             format!("n{member}'s disk is stuck for {}", DisplaySeconds(*for_us))
         }
         Fault::DiskSwap { first, second } => format!("n{first} and n{second} swap disks"),
-        Fault::DiskSyncError { member, is_kept: true, .. } => {
+        Fault::DiskSyncError { member, keeps_pages: true, .. } => {
             format!("n{member}'s sync fails, but its bytes stay in the page cache")
         }
         Fault::DiskSyncError { member, .. } => format!("n{member}'s sync fails"),
-        Fault::FaultyClient { trick } => format!("a faulty client {trick}"),
-        Fault::Forged { member, for_us } => {
+        Fault::FaultyClient { attack: trick } => format!("a faulty client {trick}"),
+        Fault::ForgeIncarnations { member, for_us } => {
             format!(
                 "n{member} expects wrong identities of its peers for {}",
                 DisplaySeconds(*for_us)
@@ -97,14 +97,14 @@ fn describe_fault(fault: &Fault) -> String {
         Fault::Pause { member, for_us } => {
             format!("n{member} pauses for {}", DisplaySeconds(*for_us))
         }
-        Fault::PutBack { member, .. } => {
+        Fault::RollBackDirectory { member, .. } => {
             format!("n{member} restarts from an old copy of its directory")
         }
-        Fault::Reborn { member, .. } => format!("n{member} restarts with an empty disk"),
-        Fault::Rot { member, is_unreadable: true, .. } => {
+        Fault::RestartEmpty { member, .. } => format!("n{member} restarts with an empty disk"),
+        Fault::BitRot { member, is_unreadable: true, .. } => {
             format!("n{member}'s disk can't read a sector")
         }
-        Fault::Rot { member, .. } => format!("n{member}'s disk is corrupted"),
+        Fault::BitRot { member, .. } => format!("n{member}'s disk is corrupted"),
         Fault::SectorSwap { member, is_lost: true, .. } => {
             format!("n{member}'s disk lost a write it had confirmed")
         }
@@ -112,7 +112,7 @@ fn describe_fault(fault: &Fault) -> String {
             format!("n{member}'s disk wrote to the wrong place")
         }
         Fault::SegmentLost { member, .. } => format!("n{member} lost a log segment"),
-        Fault::SnapshotRot { member, .. } => format!("n{member}'s newest snapshot is corrupted"),
+        Fault::SnapshotBitRot { member, .. } => format!("n{member}'s newest snapshot is corrupted"),
         Fault::TimerStarvation { member, late_us, .. } => {
             format!("n{member}'s timers are {} late", DisplaySeconds(*late_us))
         }

@@ -44,7 +44,7 @@ impl Oracle for AppendOracle {
         if record.position <= cx.records.newest() {
             return Ok(());
         }
-        let (serial, index_in_append, position) = (record.serial, record.nth, record.position);
+        let (serial, index_in_append, position) = (record.serial, record.index, record.position);
         let Some((_, op)) = cx.calls.writer(serial) else {
             return Err(OracleError::global(format!(
                 "no client wrote #{serial} at position {position}"
@@ -82,7 +82,7 @@ fn check_response(
         return fail(op, &format!("got {} positions for {count} records", positions.len()));
     }
     for (index_in_append, position) in (0..).zip(positions) {
-        let found = cx.records.get(*position).map(|record| (record.serial, record.nth));
+        let found = cx.records.get(*position).map(|record| (record.serial, record.index));
         if found != Some((serial, index_in_append)) {
             return fail(
                 op,
@@ -112,7 +112,7 @@ fn check_condition(
     match expect {
         // The caller has already checked for duplicates.
         ExpectedStreamState::Anything | ExpectedStreamState::New => Ok(()),
-        ExpectedStreamState::NoneLike => {
+        ExpectedStreamState::NoUnreadOfSameKind => {
             let mut unread = cx.records.between(cursors.read_position, newest).iter();
             let is_same_kind = |other: &&ObservedRecord| {
                 (other.stream, other.kind()) == (record.stream, record.kind())

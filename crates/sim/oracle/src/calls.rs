@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use synod_base::{Position, Revision, Time};
 use synod_record::{
-    CallOutcome, ClientId, ClientKnowledge, Key, KeyRead, LOCK_KEYS, OpId, Serial, StoreCall,
+    CallOutcome, ClientId, ClientKnowledge, FIRST_LOCK_KEY, Key, KeyRead, OpId, Serial, StoreCall,
     StreamCursors,
 };
 
@@ -70,7 +70,7 @@ impl CallHistory {
             *self.deletes.entry(key).or_default() += 1;
         }
         let knowledge = self.clients.get(&client);
-        let known = knowledge.map(ClientKnowledge::newest).unwrap_or_default();
+        let known = knowledge.map(ClientKnowledge::newest_revision).unwrap_or_default();
         let (min_revision, min_position, call) =
             (self.newest_seen_revision, self.newest_seen_position, call.clone());
         let stream_cursors =
@@ -96,7 +96,7 @@ impl CallHistory {
             CallOutcome::Appended { .. }
             | CallOutcome::Lease { .. }
             | CallOutcome::Records { .. } => CallEnd::Completed(Revision::ZERO),
-            CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. } => {
+            CallOutcome::Keys { revision, .. } | CallOutcome::Written { revision, .. } => {
                 CallEnd::Completed(*revision)
             }
             CallOutcome::Unknown => CallEnd::Unknown,
@@ -154,12 +154,12 @@ impl CallHistory {
 pub(crate) fn written_serial(call: &StoreCall) -> Option<Serial> {
     match call {
         StoreCall::Append { serial, .. }
-        | StoreCall::Attach { serial, .. }
+        | StoreCall::PutWithLease { serial, .. }
         | StoreCall::CompareAndPut { serial, .. }
         | StoreCall::Lock { serial, .. }
         | StoreCall::Put { serial, .. }
         | StoreCall::PutBoth { serial, .. }
-        | StoreCall::PutIfSpan { serial, .. } => Some(*serial),
+        | StoreCall::PutIfSpanUnchanged { serial, .. } => Some(*serial),
         _ => None,
     }
 }
@@ -178,10 +178,12 @@ pub(crate) fn written_keys(call: &StoreCall) -> Vec<Key> {
     match *call {
         StoreCall::CompareAndPut { key, .. }
         | StoreCall::Put { key, .. }
-        | StoreCall::PutIfSpan { key, .. } => {
+        | StoreCall::PutIfSpanUnchanged { key, .. } => {
             vec![key]
         }
-        StoreCall::Attach { key, .. } | StoreCall::Lock { key, .. } => vec![LOCK_KEYS + key],
+        StoreCall::PutWithLease { key, .. } | StoreCall::Lock { key, .. } => {
+            vec![FIRST_LOCK_KEY + key]
+        }
         StoreCall::PutBoth { first, second, .. } if first == second => vec![first],
         StoreCall::PutBoth { first, second, .. } => vec![first, second],
         _ => Vec::new(),

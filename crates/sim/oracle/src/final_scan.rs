@@ -24,7 +24,7 @@ impl Oracle for FinalScanOracle {
         match observation {
             Observation::Returned {
                 op,
-                outcome: CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. },
+                outcome: CallOutcome::Keys { revision, .. } | CallOutcome::Written { revision, .. },
                 ..
             } => {
                 // A watch's response carries its start revision, which may be in the future.

@@ -42,7 +42,7 @@ impl Oracle for LeaseIdOracle {
         observation: &Observation<'_>,
     ) -> Result<(), OracleError> {
         match *observation {
-            Observation::Invoked { call: &StoreCall::LeaseBreak { id, serial, .. }, .. } => {
+            Observation::Invoked { call: &StoreCall::LeaseRevokeIf { id, serial, .. }, .. } => {
                 self.revoke_conditions.entry(LeaseId::new(id.into())).or_default().push(serial);
                 Ok(())
             }
@@ -88,7 +88,7 @@ impl LeaseIdOracle {
     ) -> Result<(), String> {
         let expiry_for = |ttl_ms| earliest_expiry(cx, op.invoked_at, Duration::from_millis(ttl_ms));
         match (&op.call, outcome) {
-            (StoreCall::LeaseClaim { .. }, &CallOutcome::Lease { id, ttl_ms }) => {
+            (StoreCall::LeaseGrantWithId { .. }, &CallOutcome::Lease { id, ttl_ms }) => {
                 let id = LeaseId::new(id);
                 self.check_ended(cx, op, id, "was granted again")?;
                 let claim = ClaimedLease {
@@ -105,7 +105,7 @@ impl LeaseIdOracle {
                 }
             }
             (
-                &StoreCall::Attach { id, .. } | &StoreCall::LeaseBreak { id, .. },
+                &StoreCall::PutWithLease { id, .. } | &StoreCall::LeaseRevokeIf { id, .. },
                 CallOutcome::Failed(NO_LEASE),
             ) => {
                 self.check_ended(cx, op, LeaseId::new(id.into()), "was not found")?;

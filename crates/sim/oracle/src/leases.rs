@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use synod_base::{LeaseId, Revision, Time};
 use synod_record::{
-    CallOutcome, ClientId, EndState, Key, LOCK_KEYS, LeaseName, Observation, OpId, StoreCall,
+    CallOutcome, ClientId, EndState, FIRST_LOCK_KEY, Key, LeaseName, Observation, OpId, StoreCall,
     key_name,
 };
 
@@ -101,7 +101,7 @@ impl Oracle for LeaseOracle {
     ) -> Result<(), OracleError> {
         let before = Revision::new(change.revision.get().saturating_sub(1));
         for event in &change.events {
-            if event.key < LOCK_KEYS || event.serial.is_some() {
+            if event.key < FIRST_LOCK_KEY || event.serial.is_some() {
                 continue;
             }
             let Some((token, lock)) = cx.truth.version(event.key, before) else { continue };
@@ -171,7 +171,8 @@ impl LeaseOracle {
                 }
                 // A delayed unlock may also release a later acquisition, so assume that it covers
                 // every token until its response arrives.
-                self.released_tokens.insert((client, LOCK_KEYS + key), Revision::new(u64::MAX));
+                self.released_tokens
+                    .insert((client, FIRST_LOCK_KEY + key), Revision::new(u64::MAX));
             }
             StoreCall::LeaseKeepAlive { lease } => {
                 let now = cx.now;
@@ -223,10 +224,10 @@ impl LeaseOracle {
                 }
             }
             (StoreCall::Unlock { key }, CallOutcome::Written { revision, .. }) => {
-                self.released_tokens.insert((op.client, LOCK_KEYS + key), *revision);
+                self.released_tokens.insert((op.client, FIRST_LOCK_KEY + key), *revision);
             }
             (StoreCall::Unlock { key }, CallOutcome::Failed(_)) => {
-                self.released_tokens.insert((op.client, LOCK_KEYS + key), cx.truth.newest());
+                self.released_tokens.insert((op.client, FIRST_LOCK_KEY + key), cx.truth.newest());
             }
             (
                 StoreCall::Lock { key, .. },
@@ -248,7 +249,7 @@ impl LeaseOracle {
         token: Revision,
     ) -> Result<(), OracleError> {
         let (previous_token, lease) = self.lock_calls.remove(&id).unwrap_or_default();
-        let (client, name) = (op.client, key_name(LOCK_KEYS + key));
+        let (client, name) = (op.client, key_name(FIRST_LOCK_KEY + key));
         if token <= previous_token {
             return Err(OracleError::client(
                 client,

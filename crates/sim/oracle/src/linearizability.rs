@@ -17,7 +17,7 @@ mod search;
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_record::{
-    CallOutcome, ClientId, Key, LOCK_KEYS, Observation, OpId, Serial, StoreCall, key_name,
+    CallOutcome, ClientId, FIRST_LOCK_KEY, Key, Observation, OpId, Serial, StoreCall, key_name,
 };
 
 use crate::calls::deleted_keys;
@@ -104,12 +104,18 @@ impl LinearizabilityOracle {
         let expected = op.expected.map(|read| read.serial);
         match (&op.call, outcome) {
             (_, CallOutcome::Failed(_) | CallOutcome::Lease { .. }) => (),
-            (StoreCall::Get { key, linearizable: true }, CallOutcome::Seen { reads, .. }) => {
+            (StoreCall::Get { key, linearizable: true }, CallOutcome::Keys { reads, .. }) => {
                 let found = reads.iter().find(|read| read.key == *key);
                 push(*key, RegisterEffect::Read(found.map(|read| read.serial)));
             }
-            (StoreCall::PutIfSpan { .. }, CallOutcome::Written { succeeded: false, .. }) => (),
-            (StoreCall::Put { key, serial } | StoreCall::PutIfSpan { key, serial, .. }, _) => {
+            (
+                StoreCall::PutIfSpanUnchanged { .. },
+                CallOutcome::Written { succeeded: false, .. },
+            ) => (),
+            (
+                StoreCall::Put { key, serial } | StoreCall::PutIfSpanUnchanged { key, serial, .. },
+                _,
+            ) => {
                 push(*key, RegisterEffect::Write(Some(*serial)));
             }
             (StoreCall::PutBoth { first, second, serial }, _) => {
@@ -163,7 +169,7 @@ impl LinearizabilityOracle {
         let (client, returned) = (op.client, self.event_count);
         let read_keys = reads.iter().map(|read| read.key);
         let keys: BTreeSet<Key> = self.keys.keys().copied().chain(read_keys).collect();
-        for key in keys.into_iter().filter(|key| *key < LOCK_KEYS) {
+        for key in keys.into_iter().filter(|key| *key < FIRST_LOCK_KEY) {
             let found = reads.iter().find(|read| read.key == key).map(|read| read.serial);
             let step = RegisterStep {
                 client,
@@ -224,7 +230,7 @@ impl Oracle for LinearizabilityOracle {
                 self.event_count += 1;
                 self.in_flight.insert(*op, self.event_count);
             }
-            Observation::Returned { op, outcome: CallOutcome::Seen { reads, .. }, .. }
+            Observation::Returned { op, outcome: CallOutcome::Keys { reads, .. }, .. }
                 if is_linearizable_get_all(cx, *op) =>
             {
                 self.record_get_all(cx, *op, reads);

@@ -41,12 +41,13 @@ impl Oracle for RecordFileOracle {
 
     fn finish(&mut self, _: &OracleContext<'_>, end: &EndState) -> Result<(), OracleError> {
         for member in &end.members {
-            if let Some(problem) = member.records.iter().find_map(|file| self.check_file(file)) {
+            if let Some(problem) = member.record_files.iter().find_map(|file| self.check_file(file))
+            {
                 let message = format!("{} ends with {problem}", member_name(member.member));
                 return Err(OracleError::member(member.member, message));
             }
         }
-        let problem = match &end.restored {
+        let problem = match &end.restored_record_files {
             Some(Err(reason)) => Some(format!("failed to start: {reason}")),
             Some(Ok(files)) => files
                 .iter()

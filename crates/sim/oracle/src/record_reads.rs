@@ -29,7 +29,7 @@ impl Oracle for RecordReadOracle {
             return fail(op, &format!("read #{} at position {}", other.serial, other.position));
         }
         let problem = match op.call {
-            StoreCall::ReadBack { stream, linearizable, .. } => {
+            StoreCall::ReadStreamBackward { stream, linearizable, .. } => {
                 let min_position = if linearizable { op.min_position } else { Position::ZERO };
                 check_backward(
                     cx,
@@ -39,7 +39,7 @@ impl Oracle for RecordReadOracle {
                     *next,
                 )
             }
-            StoreCall::ReadOn { linearizable, .. } => {
+            StoreCall::ReadAllStreams { linearizable, .. } => {
                 check_forward(op, linearizable, records, *next)
             }
             StoreCall::ReadStream { stream, linearizable, .. } => {
@@ -83,7 +83,7 @@ fn check_stream(
     records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let mut last = op.stream_cursors.forward;
+    let mut last = op.stream_cursors.forward_after;
     for record in records {
         if record.stream != stream || record.revision != last.next() {
             return Some(format!("read revision {} after {last}", record.revision));
@@ -109,7 +109,7 @@ fn check_backward(
     records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let start = op.stream_cursors.backward;
+    let start = op.stream_cursors.backward_from;
     let first = records.first().map(|record| record.position);
     if start > Position::ZERO && first != Some(start) {
         return Some(format!("read {first:?}, but requested {start}"));
@@ -121,7 +121,7 @@ fn check_backward(
         ));
     }
     let is_in_stream = |record: &ObservedRecord| match op.call {
-        StoreCall::ReadBack { stream, .. } => record.stream == stream,
+        StoreCall::ReadStreamBackward { stream, .. } => record.stream == stream,
         _ => true,
     };
     let last = records.last()?;

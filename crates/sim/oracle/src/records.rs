@@ -97,7 +97,7 @@ pub(crate) fn for_each_written_frame(
                     FrameKind::Record => StoredRecord::decode(keyspace, frame.payload).ok(),
                     _ => None,
                 };
-                let record = record.map(|appended| ObservedRecord::from_appended(&appended));
+                let record = record.map(|appended| ObservedRecord::from_stored(&appended));
                 let (from, offset) = (cursor, offset + cursor as u64);
                 cursor += frame.end;
                 visit(RecordFrameWrite {

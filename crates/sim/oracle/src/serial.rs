@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use synod_base::Revision;
 use synod_record::{
-    CallOutcome, Key, KeyRead, LOCK_KEYS, Observation, OpId, Serial, StoreCall, key_name,
+    CallOutcome, FIRST_LOCK_KEY, Key, KeyRead, Observation, OpId, Serial, StoreCall, key_name,
 };
 
 use crate::calls::{CallEnd, TrackedCall, written_keys, written_serial};
@@ -44,7 +44,7 @@ impl Oracle for SerialOracle {
             | CallOutcome::Lease { .. }
             | CallOutcome::Records { .. }
             | CallOutcome::Unknown => Ok(()),
-            CallOutcome::Seen { revision, reads } => check_read(cx, op, *revision, reads),
+            CallOutcome::Keys { revision, reads } => check_read(cx, op, *revision, reads),
             CallOutcome::Written { revision, succeeded, found } => {
                 check_write(cx, *id, op, *revision, *succeeded, *found)
             }
@@ -75,7 +75,7 @@ impl SerialOracle {
         change: &RevisionChange,
         event: &KeyChange,
     ) -> Result<(), OracleError> {
-        if event.key >= LOCK_KEYS {
+        if event.key >= FIRST_LOCK_KEY {
             return Ok(());
         }
         let deleted = self.applied_deletes.entry(event.key).or_default();
@@ -261,7 +261,7 @@ fn check_write(
         },
         StoreCall::CompareAndPut { key, .. } | StoreCall::Lock { key, .. } => {
             let is_lock = matches!(op.call, StoreCall::Lock { .. });
-            let key = if is_lock { LOCK_KEYS + key } else { *key };
+            let key = if is_lock { FIRST_LOCK_KEY + key } else { *key };
             let truth = cx.truth.get(key, revision);
             if truth != found {
                 let (reported, actual) =
@@ -286,7 +286,7 @@ fn check_condition(
 ) -> Result<(), String> {
     let (key, expected) = match op.call {
         StoreCall::CompareAndPut { key, .. } => (key, op.expected.map(|read| read.mod_revision)),
-        StoreCall::Lock { key, .. } => (LOCK_KEYS + key, None),
+        StoreCall::Lock { key, .. } => (FIRST_LOCK_KEY + key, None),
         _ => return Ok(()),
     };
     if !cx.truth.is_known(before) {

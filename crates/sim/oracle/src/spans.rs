@@ -40,7 +40,7 @@ fn check_outcome(
     match (&op.call, outcome) {
         (
             &StoreCall::GetSpan { span, offset, limit, .. },
-            CallOutcome::Seen { revision, reads },
+            CallOutcome::Keys { revision, reads },
         ) => {
             let read_revision =
                 offset.map_or(*revision, |offset| revision_at(op.client_revision, offset));
@@ -54,9 +54,10 @@ fn check_outcome(
         (&StoreCall::DeleteSpan { span }, &CallOutcome::Written { revision, succeeded, .. }) => {
             check_delete(truth, span, revision, succeeded)
         }
-        (&StoreCall::PutIfSpan { span, .. }, &CallOutcome::Written { revision, succeeded, .. }) => {
-            check_compare(truth, span, op.client_revision, revision, succeeded)
-        }
+        (
+            &StoreCall::PutIfSpanUnchanged { span, .. },
+            &CallOutcome::Written { revision, succeeded, .. },
+        ) => check_compare(truth, span, op.client_revision, revision, succeeded),
         _ => Ok(()),
     }
 }

@@ -41,7 +41,7 @@ fn check_position(
     member: MemberId,
     successor: &Successor,
 ) -> Option<String> {
-    let Successor { last, uncertain, .. } = successor;
+    let Successor { last_entry: last, uncertain_entries: uncertain, .. } = successor;
     let claimed_commit = LogIndex::new(last.index.get() - uncertain.unwrap_or(0));
     if claimed_commit > cx.cluster.max_commit_index {
         return Some(format!("wrongly considers entry {claimed_commit} committed"));
@@ -61,7 +61,7 @@ fn check_revisions(
     (member, member_revision): (MemberId, Revision),
     successor: &Successor,
 ) -> Option<String> {
-    let Successor { last, inherited, revision, .. } = successor;
+    let Successor { last_entry: last, inherited_revision: inherited, revision, .. } = successor;
     let applied = cx.cluster.get(member)?.state?.applied;
     if last.index >= applied.index && *inherited < member_revision {
         return Some(format!(
@@ -74,7 +74,7 @@ fn check_revisions(
 
 /// Compares the keys with the ground truth, which exists only for committed entries.
 fn check_keys(cx: &OracleContext<'_>, successor: &Successor) -> Option<String> {
-    let Successor { last, inherited, reads, .. } = successor;
+    let Successor { last_entry: last, inherited_revision: inherited, reads, .. } = successor;
     if cx.cluster.slot(last.index)?.term != last.term || !cx.truth.is_known(*inherited) {
         return None;
     }

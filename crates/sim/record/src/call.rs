@@ -27,10 +27,12 @@ pub enum StoreCall {
         serial: Serial,
         count: u32,
         expect: ExpectedStreamState,
-        is_once: bool,
+        #[serde(rename = "is_once")]
+        has_dedup_key: bool,
     },
     /// Writes lock `key` under lease `id`, even if the lock is held.
-    Attach {
+    #[serde(rename = "attach")]
+    PutWithLease {
         key: Key,
         id: u32,
         serial: Serial,
@@ -69,14 +71,16 @@ pub enum StoreCall {
         linearizable: bool,
     },
     /// Revokes the lease with this id, if lock `key` still holds what client `holder` attached with `serial`.
-    LeaseBreak {
+    #[serde(rename = "lease-break")]
+    LeaseRevokeIf {
         id: u32,
         key: Key,
         holder: ClientId,
         serial: Serial,
     },
     /// Requests a lease with a client-chosen id, which is also the lease's name.
-    LeaseClaim {
+    #[serde(rename = "lease-claim")]
+    LeaseGrantWithId {
         id: u32,
         ttl_ms: u64,
     },
@@ -107,20 +111,23 @@ pub enum StoreCall {
         serial: Serial,
     },
     /// Writes one key, if no key of the span is newer than this client's newest known revision.
-    PutIfSpan {
+    #[serde(rename = "put-if-span")]
+    PutIfSpanUnchanged {
         span: KeySpan,
         key: Key,
         serial: Serial,
     },
     /// Reads a stream backward. Continues this client's previous backward read if that is
     /// unfinished, and otherwise starts at the last record.
-    ReadBack {
+    #[serde(rename = "read-back")]
+    ReadStreamBackward {
         stream: Key,
         bytes_max: u32,
         linearizable: bool,
     },
     /// Reads the records of all streams forward, continuing this client's previous such read.
-    ReadOn {
+    #[serde(rename = "read-on")]
+    ReadAllStreams {
         bytes_max: u32,
         linearizable: bool,
     },
@@ -152,7 +159,8 @@ pub enum ExpectedStreamState {
     /// None of the records exists yet. Only detectable for records with idempotency keys.
     New,
     /// The stream has no record of this kind that the client has not read.
-    NoneLike,
+    #[serde(rename = "none-like")]
+    NoUnreadOfSameKind,
     /// The stream is at the newest revision known to the client.
     Revision,
 }
@@ -193,7 +201,7 @@ pub enum CallOutcome {
     /// reaches the start. For `ReadStream`, it is the position up to which the stream is known.
     Records { records: Vec<ObservedRecord>, next: Position },
     /// The keys read at `revision`. Absent keys are omitted.
-    Seen { revision: Revision, reads: Vec<KeyRead> },
+    Keys { revision: Revision, reads: Vec<KeyRead> },
     /// The call may or may not have taken effect.
     Unknown,
     /// The call was applied at `revision`, which is the store's newest if nothing changed.

@@ -10,7 +10,7 @@ use crate::{CallOutcome, Key, KeyRead, StoreCall};
 /// The state that one client has seen through its own calls. Watch events do not update it.
 #[derive(Clone, Debug, Default)]
 pub struct ClientKnowledge {
-    newest: Revision,
+    newest_revision: Revision,
     /// For each key, the revision of the newest response about it and the key's version at that
     /// revision.
     keys: BTreeMap<Key, (Revision, Option<KeyRead>)>,
@@ -30,15 +30,15 @@ impl ClientKnowledge {
                 self.streams.record(call, outcome);
             }
             (_, CallOutcome::Failed(_) | CallOutcome::Lease { .. } | CallOutcome::Unknown) => (),
-            (StoreCall::Get { key, .. }, CallOutcome::Seen { revision, reads }) => {
+            (StoreCall::Get { key, .. }, CallOutcome::Keys { revision, reads }) => {
                 let found = reads.iter().find(|read| read.key == *key);
                 self.update_key(*key, *revision, found.copied());
             }
             // A span read may cover only some keys, or an earlier revision.
-            (StoreCall::GetSpan { .. }, CallOutcome::Seen { revision, .. }) => {
-                self.newest = self.newest.max(*revision);
+            (StoreCall::GetSpan { .. }, CallOutcome::Keys { revision, .. }) => {
+                self.newest_revision = self.newest_revision.max(*revision);
             }
-            (_, CallOutcome::Seen { revision, reads }) => {
+            (_, CallOutcome::Keys { revision, reads }) => {
                 for (seen_at, found) in &mut self.keys.values_mut() {
                     if *revision >= *seen_at {
                         (*seen_at, *found) = (*revision, None);
@@ -47,10 +47,10 @@ impl ClientKnowledge {
                 for read in reads {
                     self.update_key(read.key, *revision, Some(*read));
                 }
-                self.newest = self.newest.max(*revision);
+                self.newest_revision = self.newest_revision.max(*revision);
             }
             (call, CallOutcome::Written { revision, succeeded, found }) => {
-                self.newest = self.newest.max(*revision);
+                self.newest_revision = self.newest_revision.max(*revision);
                 self.record_write(call, *revision, *succeeded, *found);
             }
         }
@@ -58,8 +58,8 @@ impl ClientKnowledge {
 
     /// Returns the highest revision in any response, or zero before the first.
     #[must_use]
-    pub fn newest(&self) -> Revision {
-        self.newest
+    pub fn newest_revision(&self) -> Revision {
+        self.newest_revision
     }
 
     /// Returns the newest known version of the key, or `None` if it was absent or never seen.
@@ -95,7 +95,7 @@ impl ClientKnowledge {
             StoreCall::DeleteSpan { span } => {
                 span.keys().for_each(|key| self.update_key(key, revision, None));
             }
-            StoreCall::PutIfSpan { key, serial, .. } if succeeded => {
+            StoreCall::PutIfSpanUnchanged { key, serial, .. } if succeeded => {
                 self.update_key(key, revision, written(key, serial));
             }
             StoreCall::PutBoth { first, second, serial } => {
@@ -108,7 +108,7 @@ impl ClientKnowledge {
 
     /// Records a key's version unless a newer one is known. Serializable reads may be stale.
     fn update_key(&mut self, key: Key, revision: Revision, found: Option<KeyRead>) {
-        self.newest = self.newest.max(revision);
+        self.newest_revision = self.newest_revision.max(revision);
         let known = self.keys.entry(key).or_default();
         if revision >= known.0 {
             *known = (revision, found);
@@ -137,9 +137,9 @@ pub struct StreamCursors {
     /// The stream's newest known revision.
     pub revision: Revision,
     /// The start of the next backward read; zero for the end of the stream.
-    pub backward: Position,
+    pub backward_from: Position,
     /// The last record returned by a forward read.
-    pub forward: Revision,
+    pub forward_after: Revision,
 }
 
 impl StreamKnowledge {
@@ -148,7 +148,7 @@ impl StreamKnowledge {
     pub fn cursors_for(&self, call: &StoreCall) -> StreamCursors {
         let stream = match call {
             StoreCall::Append { stream, .. }
-            | StoreCall::ReadBack { stream, .. }
+            | StoreCall::ReadStreamBackward { stream, .. }
             | StoreCall::ReadStream { stream, .. } => Some(stream),
             _ => None,
         };
@@ -166,11 +166,11 @@ impl StreamKnowledge {
                     self.update_revision(record.stream, record.revision);
                 }
                 match call {
-                    StoreCall::ReadBack { stream, .. } => {
-                        self.streams.entry(*stream).or_default().backward = *next;
+                    StoreCall::ReadStreamBackward { stream, .. } => {
+                        self.streams.entry(*stream).or_default().backward_from = *next;
                     }
                     StoreCall::ReadStream { stream, .. } => {
-                        let forward = &mut self.streams.entry(*stream).or_default().forward;
+                        let forward = &mut self.streams.entry(*stream).or_default().forward_after;
                         *forward = records.last().map_or(*forward, |last| last.revision);
                     }
                     // A lagging member may return an older position.
@@ -194,24 +194,24 @@ mod tests {
     #[test]
     fn keeps_newest_response() {
         let mut client = ClientKnowledge::new();
-        assert_eq!((client.newest(), client.last_seen(1)), (Revision::ZERO, None));
+        assert_eq!((client.newest_revision(), client.last_seen(1)), (Revision::ZERO, None));
         let revision = Revision::new;
-        let done =
+        let written_at =
             |at| CallOutcome::Written { revision: revision(at), succeeded: true, found: None };
-        client.record(&StoreCall::Put { key: 1, serial: 10 }, &done(5));
+        client.record(&StoreCall::Put { key: 1, serial: 10 }, &written_at(5));
         assert_eq!(
             client.last_seen(1).map(|read| (read.serial, read.mod_revision)),
             Some((10, revision(5)))
         );
 
-        let stale = CallOutcome::Seen { revision: revision(4), reads: vec![] };
+        let stale = CallOutcome::Keys { revision: revision(4), reads: vec![] };
         client.record(&StoreCall::Get { key: 1, linearizable: false }, &stale);
         assert_eq!(client.last_seen(1).map(|read| read.serial), Some(10));
-        assert_eq!(client.newest(), revision(5));
+        assert_eq!(client.newest_revision(), revision(5));
 
-        let fresh = CallOutcome::Seen { revision: revision(6), reads: vec![] };
+        let fresh = CallOutcome::Keys { revision: revision(6), reads: vec![] };
         client.record(&StoreCall::GetAll { linearizable: true }, &fresh);
-        assert_eq!((client.newest(), client.last_seen(1)), (revision(6), None));
+        assert_eq!((client.newest_revision(), client.last_seen(1)), (revision(6), None));
         client.record(&StoreCall::Put { key: 1, serial: 11 }, &CallOutcome::Unknown);
         assert_eq!(client.last_seen(1), None);
     }

@@ -3,11 +3,11 @@
 /// The index of a simulated client.
 pub type ClientId = u32;
 
-/// One of a handful of keys that clients share. Locks are keys from [`LOCK_KEYS`] on.
+/// One of a handful of keys that clients share. Locks are keys from [`FIRST_LOCK_KEY`] on.
 pub type Key = u32;
 
 /// The first lock key: lock `n` is key `LOCK_KEYS + n`. Ordinary keys are smaller.
-pub const LOCK_KEYS: Key = 1 << 16;
+pub const FIRST_LOCK_KEY: Key = 1 << 16;
 
 /// A number that is written at most once in a run, and so identifies a write.
 pub type Serial = u64;
@@ -15,7 +15,7 @@ pub type Serial = u64;
 /// Returns a key's name in the store: `k3`, or `lock3` for `LOCK_KEYS + 3`.
 #[must_use]
 pub fn key_name(key: Key) -> String {
-    match key.checked_sub(LOCK_KEYS) {
+    match key.checked_sub(FIRST_LOCK_KEY) {
         Some(lock) => format!("lock{lock}"),
         None => format!("k{key}"),
     }
@@ -25,7 +25,7 @@ pub fn key_name(key: Key) -> String {
 #[must_use]
 pub fn parse_key(name: &[u8]) -> Option<Key> {
     let (digits, base) = match name.strip_prefix(b"lock") {
-        Some(digits) => (digits, LOCK_KEYS),
+        Some(digits) => (digits, FIRST_LOCK_KEY),
         None => (name.strip_prefix(b"k")?, 0),
     };
     if digits.is_empty() || digits.len() > 5 || !digits.iter().all(u8::is_ascii_digit) {
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn keys_and_values_round_trip() {
-        for key in [0, 7, 65_535, LOCK_KEYS, LOCK_KEYS + 12] {
+        for key in [0, 7, 65_535, FIRST_LOCK_KEY, FIRST_LOCK_KEY + 12] {
             assert_eq!(parse_key(key_name(key).as_bytes()), Some(key));
         }
         for name in ["", "k", "lock", "kx", "lock-1", "x1", "k999999"] {

@@ -19,7 +19,7 @@ mod trace;
 pub use call::{CallOutcome, ExpectedStreamState, KeyRead, LeaseName, NO_LEASE, OpId, StoreCall};
 pub use knowledge::{ClientKnowledge, StreamCursors, StreamKnowledge, revision_at};
 pub use layout::{
-    ClientId, Key, LOCK_KEYS, Serial, decode_serial, encode_value, key_name, parse_key,
+    ClientId, FIRST_LOCK_KEY, Key, Serial, decode_serial, encode_value, key_name, parse_key,
 };
 pub use lie::{ClientAttack, Lie};
 pub use observe::{

@@ -12,11 +12,13 @@ use crate::ClientId;
 #[serde(rename_all = "kebab-case")]
 pub enum Lie {
     /// Reports false views, epochs and sequence numbers in its status.
-    Boast,
+    #[serde(rename = "boast")]
+    WrongStatus,
     /// Ignores the requests of one client.
     Censor { client: ClientId },
     /// Always requests a view change in its status.
-    Complain,
+    #[serde(rename = "complain")]
+    DemandViewChange,
     /// Delays its proposals.
     Delay { by_us: u64 },
     /// Sends conflicting proposals and votes to these members. Under Raft, sends them different
@@ -25,19 +27,25 @@ pub enum Lie {
     /// Continuously sends votes for distant sequence numbers, view changes and fetch requests.
     Flood,
     /// Corrupts random bytes of its messages.
-    Garble,
+    #[serde(rename = "garble")]
+    CorruptBytes,
     /// Signs votes, view changes and evidence under other members' ids.
     Impersonate,
     /// Proposes requests that no client has signed.
-    Invent,
+    #[serde(rename = "invent")]
+    ForgeRequests,
     /// Adds `by` to the sequence numbers of its proposals.
-    Jump { by: u64 },
+    #[serde(rename = "jump")]
+    SkipSequences { by: u64 },
     /// Proposes timestamps that are `by_us` in the future.
-    Misdate { by_us: u64 },
+    #[serde(rename = "misdate")]
+    FutureTimestamps { by_us: u64 },
     /// Proposes batches that do not match the signed digest.
-    Mismatch,
+    #[serde(rename = "mismatch")]
+    WrongDigest,
     /// Proposes requests that were already executed.
-    Repeat,
+    #[serde(rename = "repeat")]
+    RepeatRequests,
     /// Resends old messages, including those of other members.
     Replay,
     /// Sends nothing to these members.
@@ -46,7 +54,8 @@ pub enum Lie {
     /// reassigned between the copies every `period_us`.
     Twins { period_us: u64, is_blank: bool },
     /// Proposes in future views, and for sequence numbers already in use.
-    Usurp,
+    #[serde(rename = "usurp")]
+    ProposeOutOfTurn,
     /// Sends no commit votes or decisions.
     WithholdCommits,
     /// Sends no prepare votes as a backup.
@@ -68,15 +77,18 @@ pub enum Lie {
 #[serde(rename_all = "kebab-case")]
 pub enum ClientAttack {
     /// Sends valid requests, so that the primary always appears to make progress.
-    Chatter,
+    #[serde(rename = "chatter")]
+    FillerRequests,
     /// Signs two requests with the same timestamp and sends them to different members.
     Equivocate,
     /// Sends invalid signatures.
     Forge,
     /// Opens a new session for each request, with past and future timestamps.
-    Sessions,
+    #[serde(rename = "sessions")]
+    FloodSessions,
     /// Sends each request to only one member.
-    Whisper,
+    #[serde(rename = "whisper")]
+    SendToOneMember,
 }
 
 /// Formats the text that follows the member's name: `equivocates to n3 n4`.
@@ -87,20 +99,22 @@ impl fmt::Display for Lie {
             Self::Censor { client } => return write!(f, "censors c{client}"),
             Self::Delay { by_us } => return write!(f, "delays proposals by {by_us} us"),
             Self::Equivocate { to } => return write!(f, "equivocates to{}", names(to)),
-            Self::Jump { by } => return write!(f, "skips {by} numbers"),
-            Self::Misdate { by_us } => return write!(f, "dates proposals {by_us} us ahead"),
+            Self::SkipSequences { by } => return write!(f, "skips {by} numbers"),
+            Self::FutureTimestamps { by_us } => {
+                return write!(f, "dates proposals {by_us} us ahead");
+            }
             Self::Silent { to } => return write!(f, "is silent to{}", names(to)),
-            Self::Boast => "reports false statuses",
-            Self::Complain => "demands view changes",
+            Self::WrongStatus => "reports false statuses",
+            Self::DemandViewChange => "demands view changes",
             Self::Flood => "floods",
-            Self::Garble => "corrupts messages",
+            Self::CorruptBytes => "corrupts messages",
             Self::Impersonate => "impersonates",
-            Self::Invent => "invents requests",
-            Self::Mismatch => "swaps batches",
-            Self::Repeat => "repeats requests",
+            Self::ForgeRequests => "invents requests",
+            Self::WrongDigest => "swaps batches",
+            Self::RepeatRequests => "repeats requests",
             Self::Replay => "replays",
             Self::Twins { .. } => "has a twin",
-            Self::Usurp => "proposes out of turn",
+            Self::ProposeOutOfTurn => "proposes out of turn",
             Self::WithholdCommits => "withholds commits",
             Self::WithholdPrepares => "withholds prepares",
             Self::WrongCertificates => "sends wrong certificates",
@@ -116,11 +130,11 @@ impl fmt::Display for Lie {
 impl fmt::Display for ClientAttack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Chatter => "sends filler requests",
+            Self::FillerRequests => "sends filler requests",
             Self::Equivocate => "equivocates",
             Self::Forge => "forges signatures",
-            Self::Sessions => "floods sessions",
-            Self::Whisper => "sends to one member only",
+            Self::FloodSessions => "floods sessions",
+            Self::SendToOneMember => "sends to one member only",
         })
     }
 }

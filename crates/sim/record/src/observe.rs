@@ -130,12 +130,12 @@ pub enum Observation<'a> {
 #[derive(Clone, Debug)]
 pub struct Successor {
     /// The last entry that it claims to have from the old cluster.
-    pub last: LogPosition,
+    pub last_entry: LogPosition,
     /// The number of entries up to `last` that it reports as possibly uncommitted; `None` if it was
     /// restored.
-    pub uncertain: Option<u64>,
+    pub uncertain_entries: Option<u64>,
     /// The old cluster's revision at that entry.
-    pub inherited: Revision,
+    pub inherited_revision: Revision,
     /// The new cluster's initial revision.
     pub revision: Revision,
     /// Every live key of the keyspace, by name.
@@ -154,7 +154,7 @@ pub struct EndState {
     /// The voters according to the leader.
     pub voters: Vec<MemberId>,
     /// The record files of a cluster restored from a backup of this one, or the restore error.
-    pub restored: Option<Result<Vec<FileEndState>, String>>,
+    pub restored_record_files: Option<Result<Vec<FileEndState>, String>>,
 }
 
 /// A member's state at the end of a run.
@@ -169,7 +169,7 @@ pub struct MemberEndState {
     /// Every live key of the keyspace, by name.
     pub reads: Vec<KeyRead>,
     /// The files that hold stream records.
-    pub records: Vec<FileEndState>,
+    pub record_files: Vec<FileEndState>,
 }
 
 /// A record file at the end of a run.

@@ -44,12 +44,12 @@ pub struct Script {
 impl Script {
     /// Returns the members that lie at any time. They count as faulty for the whole run.
     #[must_use]
-    pub fn liars(&self) -> BTreeSet<MemberNumber> {
-        let liar = |fault: &Timed<Fault>| match fault.item {
+    pub fn byzantine_members(&self) -> BTreeSet<MemberNumber> {
+        let byzantine_member = |fault: &Timed<Fault>| match fault.item {
             Fault::Lie { member, .. } => Some(member),
             _ => None,
         };
-        self.faults.iter().filter_map(liar).collect()
+        self.faults.iter().filter_map(byzantine_member).collect()
     }
 }
 
@@ -104,7 +104,8 @@ pub struct Tuning {
     pub snapshot_chunk_bytes: u32,
     pub append_bytes_max: u32,
     pub in_flight_max: u32,
-    pub kept_bytes_max: u32,
+    #[serde(rename = "kept-bytes-max")]
+    pub retained_bytes_max: u32,
     pub uncommitted_bytes_max: u32,
     pub history_revisions: u64,
     /// The session limit; zero for more than the number of clients.
@@ -123,14 +124,16 @@ pub struct Tuning {
     pub wait_max_us: u64,
     /// Whether clients prefer members in their own zone.
     #[serde(default)]
-    pub clients_stay_near: bool,
+    #[serde(rename = "clients-stay-near")]
+    pub clients_prefer_own_zone: bool,
     /// The feature level to upgrade to; zero for a new cluster's default. Streams need level 4.
     #[serde(default)]
     pub feature_level: u32,
     /// The time of the upgrade. Until then the cluster runs one level lower, as if it had members
     /// of the previous release.
     #[serde(default)]
-    pub upgraded_us: u64,
+    #[serde(rename = "upgraded-us")]
+    pub upgrade_at_us: u64,
     /// The size at which a record file is rotated; zero for the default.
     #[serde(default)]
     pub record_file_bytes: u32,
@@ -201,11 +204,13 @@ pub enum Fault {
     },
     /// A removed member that has exited is restarted, with a directory edited to hold wrong
     /// incarnations for all peers.
-    Comeback {
+    #[serde(rename = "comeback")]
+    RestartRemoved {
         member: MemberNumber,
     },
     /// The member's directory is copied, for a later `PutBack`.
-    Copied {
+    #[serde(rename = "copied")]
+    CopyDirectory {
         member: MemberNumber,
     },
     /// The member loses power and restarts after `down_us`.
@@ -230,28 +235,33 @@ pub enum Fault {
         member: MemberNumber,
         down_us: u64,
         #[serde(default)]
-        is_kept: bool,
+        #[serde(rename = "is_kept")]
+        keeps_pages: bool,
     },
     /// The disk is full for `for_us`. The first `spared` operations that need space still succeed.
     DiskFull {
         member: MemberNumber,
         for_us: u64,
         #[serde(default)]
-        spared: u32,
+        #[serde(rename = "spared")]
+        allowed_ops: u32,
     },
     /// An extra client runs this attack from now on. Only under PBFT.
     FaultyClient {
-        trick: ClientAttack,
+        #[serde(rename = "trick")]
+        attack: ClientAttack,
     },
     /// A new cluster is forced from the member's directory, as a crash would leave it. The old
     /// cluster keeps running.
-    Forced {
+    #[serde(rename = "forced")]
+    ForceNewCluster {
         member: MemberNumber,
         keep: CrashRetention,
     },
     /// The member restarts with a directory edited to hold wrong incarnations for all peers. The
     /// edit is reverted after `for_us`.
-    Forged {
+    #[serde(rename = "forged")]
+    ForgeIncarnations {
         member: MemberNumber,
         for_us: u64,
     },
@@ -283,27 +293,32 @@ pub enum Fault {
     /// The member restarts from the earlier copy of its directory. With `is_image`, it cannot
     /// detect that the directory is a copy. The operator replaces the member if its peers reject
     /// it.
-    PutBack {
+    #[serde(rename = "put-back")]
+    RollBackDirectory {
         member: MemberNumber,
         is_image: bool,
         down_us: u64,
     },
     /// The member restarts under its old id with an empty disk, which its peers must detect. The
     /// operator replaces it once it has exited.
-    Reborn {
+    #[serde(rename = "reborn")]
+    RestartEmpty {
         member: MemberNumber,
         down_us: u64,
     },
     /// A new cluster is restored from a backup of the member. The old cluster keeps running.
-    Restored {
+    #[serde(rename = "restored")]
+    RestoreBackup {
         member: MemberNumber,
     },
     /// The member loses power. Before it restarts, durable bytes of its log or newest snapshot
     /// become corrupt or unreadable, or its identity file is lost. The damage stays repairable by
     /// the peers. `place` seeds the choice of location.
-    Rot {
+    #[serde(rename = "rot")]
+    BitRot {
         member: MemberNumber,
-        place: u64,
+        #[serde(rename = "place")]
+        site_seed: u64,
         down_us: u64,
         #[serde(default)]
         is_unreadable: bool,
@@ -312,21 +327,25 @@ pub enum Fault {
     /// its previous contents (a lost write).
     SectorSwap {
         member: MemberNumber,
-        place: u64,
+        #[serde(rename = "place")]
+        site_seed: u64,
         is_lost: bool,
         down_us: u64,
     },
     /// Like `Rot`, but a whole log segment is lost.
     SegmentLost {
         member: MemberNumber,
-        place: u64,
+        #[serde(rename = "place")]
+        site_seed: u64,
         down_us: u64,
     },
     /// The newest snapshot is corrupted while the member runs. The member detects this when it
     /// sends the snapshot to a follower or restarts from it.
-    SnapshotRot {
+    #[serde(rename = "snapshot-rot")]
+    SnapshotBitRot {
         member: MemberNumber,
-        place: u64,
+        #[serde(rename = "place")]
+        site_seed: u64,
     },
     /// Timers fire late by this much for a while.
     TimerStarvation {

@@ -24,18 +24,17 @@ pub struct ObservedRecord {
     /// The serial of the append; [`Serial::MAX`] if no client wrote this record.
     pub serial: Serial,
     /// The record's index within the append.
-    pub nth: u32,
+    pub index: u32,
 }
 
 impl ObservedRecord {
     #[must_use]
-    pub fn from_appended(appended: &StoredRecord) -> Self {
-        let StoredRecord { stream, revision, position, prev_position: before, record, .. } =
-            appended;
+    pub fn from_stored(stored: &StoredRecord) -> Self {
+        let StoredRecord { stream, revision, position, prev_position, record, .. } = stored;
         let stream = parse_key(stream).unwrap_or(Key::MAX);
-        let (serial, nth) = decode_origin(stream, record).unwrap_or((Serial::MAX, 0));
-        let (position, before) = (*position, *before);
-        Self { position, stream, revision: *revision, previous: before, serial, nth }
+        let (serial, index) = decode_origin(stream, record).unwrap_or((Serial::MAX, 0));
+        let (position, prev_position) = (*position, *prev_position);
+        Self { position, stream, revision: *revision, previous: prev_position, serial, index }
     }
 
     #[must_use]
@@ -48,21 +47,21 @@ impl ObservedRecord {
 #[must_use]
 pub fn build_record(
     stream: Key,
-    (serial, nth): (Serial, u32),
+    (serial, index): (Serial, u32),
     client: ClientId,
-    is_once: bool,
+    has_dedup_key: bool,
 ) -> StreamRecord {
     let mut body = encode_value(serial, client).to_vec();
-    body.extend(nth.to_le_bytes());
+    body.extend(index.to_le_bytes());
     body.resize(
         body.len() + PADDING_BYTES * usize::try_from(serial % PADDING_STEPS).unwrap_or(0),
         0,
     );
-    let name = format!("{serial}/{nth}");
+    let name = format!("{serial}/{index}");
     StreamRecord {
         kind: kind_name(serial % KIND_COUNT),
         tags: vec![key_name(stream).as_str().into()],
-        dedup_key: is_once.then(|| name.as_str().into()),
+        dedup_key: has_dedup_key.then(|| name.as_str().into()),
         body: body.into(),
     }
 }
@@ -83,10 +82,10 @@ fn kind_name(kind: u64) -> Bytes {
 fn decode_origin(stream: Key, record: &StreamRecord) -> Option<(Serial, u32)> {
     let (value, rest) = record.body.split_first_chunk::<12>()?;
     let serial = decode_serial(value)?;
-    let (client, nth) = (value.last_chunk::<4>()?, rest.first_chunk::<4>()?);
-    let (client, nth) = (ClientId::from_le_bytes(*client), u32::from_le_bytes(*nth));
-    let expected = build_record(stream, (serial, nth), client, record.dedup_key.is_some());
-    (expected == *record).then_some((serial, nth))
+    let (client, index) = (value.last_chunk::<4>()?, rest.first_chunk::<4>()?);
+    let (client, index) = (ClientId::from_le_bytes(*client), u32::from_le_bytes(*index));
+    let expected = build_record(stream, (serial, index), client, record.dedup_key.is_some());
+    (expected == *record).then_some((serial, index))
 }
 
 #[cfg(test)]
@@ -107,9 +106,9 @@ mod tests {
             time: Time::ZERO,
             record,
         };
-        let seen = ObservedRecord::from_appended(&appended);
-        assert_eq!((seen.stream, seen.serial, seen.nth), (3, 5, 1));
+        let observed = ObservedRecord::from_stored(&appended);
+        assert_eq!((observed.stream, observed.serial, observed.index), (3, 5, 1));
         appended.record.tags.clear();
-        assert_eq!(ObservedRecord::from_appended(&appended).serial, Serial::MAX);
+        assert_eq!(ObservedRecord::from_stored(&appended).serial, Serial::MAX);
     }
 }

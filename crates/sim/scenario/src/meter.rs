@@ -104,7 +104,7 @@ impl ScenarioMeter {
         let slot = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
         let Some(Some(call)) = slot else { return };
         let revision = match outcome {
-            CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. } => {
+            CallOutcome::Keys { revision, .. } | CallOutcome::Written { revision, .. } => {
                 Some(revision.get())
             }
             CallOutcome::Appended { .. }

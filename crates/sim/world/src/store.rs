@@ -252,7 +252,7 @@ impl SimNode for StoreNode {
             digest: keyspaces.digest(),
             revision: found.revision,
             reads: found.kvs.iter().filter_map(|kv| decode_read(kv)).collect(),
-            records: files
+            record_files: files
                 .map(|(name, len)| file_end_state(&drive.model, name, len, is_written))
                 .collect(),
         })
@@ -512,7 +512,7 @@ struct FeatureUpgrade {
 
 impl FeatureUpgrade {
     fn new(script: &Script) -> Self {
-        let at = Time::ZERO + Duration::from_micros(script.tuning.upgraded_us);
+        let at = Time::ZERO + Duration::from_micros(script.tuning.upgrade_at_us);
         Self { level: script.tuning.feature_level, at, is_proposed: false }
     }
 
@@ -560,8 +560,8 @@ fn options(script: &Script) -> ReplicaOptions {
         in_flight_max: bytes(tuning.in_flight_max),
         uncommitted_bytes_max: bytes(tuning.uncommitted_bytes_max),
         apply_bytes_max: 4 * bytes(tuning.append_bytes_max),
-        retained_bytes_max: tuning.kept_bytes_max as usize,
-        replicated_bytes_max: tuning.kept_bytes_max as usize / 16,
+        retained_bytes_max: tuning.retained_bytes_max as usize,
+        replicated_bytes_max: tuning.retained_bytes_max as usize / 16,
         snapshot_chunk_bytes: tuning.snapshot_chunk_bytes,
         ..synod_raft::RaftOptions::default()
     };

@@ -567,7 +567,7 @@ impl<'r, G: SimNode> World<'r, G> {
                 .filter_map(|member| member.node.as_ref()?.end_state(&member.drive))
                 .collect(),
             voters: membership.map_or_else(Vec::new, |all| all.voters().to_vec()),
-            restored: self.restored_record_files(),
+            restored_record_files: self.restored_record_files(),
         }
     }
 
@@ -578,10 +578,10 @@ impl<'r, G: SimNode> World<'r, G> {
         let corrupts_data = |fault: &Timed<Fault>| {
             matches!(
                 fault.item,
-                Fault::Rot { .. }
+                Fault::BitRot { .. }
                     | Fault::SectorSwap { .. }
                     | Fault::SegmentLost { .. }
-                    | Fault::SnapshotRot { .. }
+                    | Fault::SnapshotBitRot { .. }
             )
         };
         if !self.convergence.has_converged()

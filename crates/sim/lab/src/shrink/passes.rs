@@ -69,7 +69,8 @@ pub(super) fn drop_members<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
 /// Returns the smallest usable cluster size. With fewer than 3f + 1 members, PBFT would fail
 /// without any bug.
 fn members_min(script: &Script) -> u32 {
-    let byzantine_count = u32::try_from(script.liars().len()).expect("member count fits u32");
+    let byzantine_count =
+        u32::try_from(script.byzantine_members().len()).expect("member count fits u32");
     if script.protocol == ConsensusProtocol::Pbft { 3 * byzantine_count.max(1) + 1 } else { 1 }
 }
 
@@ -78,15 +79,15 @@ fn strip_member(fault: &mut Fault, removed: u32) -> bool {
     match fault {
         Fault::ClockJump { member, .. }
         | Fault::Cloned { member }
-        | Fault::Comeback { member }
-        | Fault::Copied { member }
+        | Fault::RestartRemoved { member }
+        | Fault::CopyDirectory { member }
         | Fault::Crash { member, .. }
-        | Fault::Forced { member, .. }
-        | Fault::Restored { member }
+        | Fault::ForceNewCluster { member, .. }
+        | Fault::RestoreBackup { member }
         | Fault::DiskFull { member, .. }
         | Fault::DiskStuck { member, .. }
         | Fault::DiskSyncError { member, .. }
-        | Fault::Forged { member, .. }
+        | Fault::ForgeIncarnations { member, .. }
         | Fault::Lie { member, .. }
         | Fault::Operator(
             OperatorAction::Rekey { member }
@@ -95,12 +96,12 @@ fn strip_member(fault: &mut Fault, removed: u32) -> bool {
             | OperatorAction::Snapshot { member },
         )
         | Fault::Pause { member, .. }
-        | Fault::PutBack { member, .. }
-        | Fault::Reborn { member, .. }
-        | Fault::Rot { member, .. }
+        | Fault::RollBackDirectory { member, .. }
+        | Fault::RestartEmpty { member, .. }
+        | Fault::BitRot { member, .. }
         | Fault::SectorSwap { member, .. }
         | Fault::SegmentLost { member, .. }
-        | Fault::SnapshotRot { member, .. }
+        | Fault::SnapshotBitRot { member, .. }
         | Fault::TimerStarvation { member, .. }
         | Fault::Wipe { member } => *member != removed,
         Fault::DiskSwap { first, second } => *first != removed && *second != removed,
@@ -149,7 +150,8 @@ pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let baseline_params = baseline::tuning(&shrinker.best);
     shrinker.try_change(|script| script.tuning.append_bytes_max = baseline_params.append_bytes_max);
     shrinker.try_change(|script| script.tuning.in_flight_max = baseline_params.in_flight_max);
-    shrinker.try_change(|script| script.tuning.kept_bytes_max = baseline_params.kept_bytes_max);
+    shrinker
+        .try_change(|script| script.tuning.retained_bytes_max = baseline_params.retained_bytes_max);
     shrinker.try_change(|script| {
         script.tuning.uncommitted_bytes_max = baseline_params.uncommitted_bytes_max;
     });
@@ -254,27 +256,27 @@ fn duration_mut(fault: &mut Fault) -> Option<&mut u64> {
         | Fault::DiskFull { for_us: duration, .. }
         | Fault::DiskStuck { for_us: duration, .. }
         | Fault::DiskSyncError { down_us: duration, .. }
-        | Fault::Forged { for_us: duration, .. }
+        | Fault::ForgeIncarnations { for_us: duration, .. }
         | Fault::Link { for_us: duration, .. }
         | Fault::Partition { for_us: duration, .. }
         | Fault::Pause { for_us: duration, .. }
-        | Fault::PutBack { down_us: duration, .. }
-        | Fault::Reborn { down_us: duration, .. }
-        | Fault::Rot { down_us: duration, .. }
+        | Fault::RollBackDirectory { down_us: duration, .. }
+        | Fault::RestartEmpty { down_us: duration, .. }
+        | Fault::BitRot { down_us: duration, .. }
         | Fault::SectorSwap { down_us: duration, .. }
         | Fault::SegmentLost { down_us: duration, .. }
         | Fault::TimerStarvation { for_us: duration, .. } => Some(duration),
         Fault::Lie { for_us, .. } => for_us.as_mut(),
         Fault::ClockJump { .. }
         | Fault::Cloned { .. }
-        | Fault::Comeback { .. }
-        | Fault::Copied { .. }
+        | Fault::RestartRemoved { .. }
+        | Fault::CopyDirectory { .. }
         | Fault::DiskSwap { .. }
-        | Fault::Forced { .. }
-        | Fault::Restored { .. }
+        | Fault::ForceNewCluster { .. }
+        | Fault::RestoreBackup { .. }
         | Fault::FaultyClient { .. }
         | Fault::Operator(_)
-        | Fault::SnapshotRot { .. }
+        | Fault::SnapshotBitRot { .. }
         | Fault::Wipe { .. } => None,
     }
 }
@@ -297,7 +299,7 @@ pub(super) fn simplify_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
             StoreCall::GetAll { linearizable } => StoreCall::Get { key: 0, linearizable },
             StoreCall::CompareAndPut { key, serial }
             | StoreCall::PutBoth { first: key, serial, .. }
-            | StoreCall::PutIfSpan { key, serial, .. }
+            | StoreCall::PutIfSpanUnchanged { key, serial, .. }
             | StoreCall::Lock { key, serial, .. } => StoreCall::Put { key, serial },
             _ => continue,
         };

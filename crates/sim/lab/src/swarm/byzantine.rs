@@ -59,7 +59,7 @@ fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         snapshot_chunk_bytes: rng.log_uniform_u32(256, 4_096),
         append_bytes_max: rng.log_uniform_u32(1_024, 8_192),
         in_flight_max: rng.uniform_u32(1, 4),
-        kept_bytes_max: 0,
+        retained_bytes_max: 0,
         uncommitted_bytes_max: 0,
         history_revisions: 0,
         sessions_max: rng.uniform_u32(2, 8),
@@ -67,9 +67,9 @@ fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         replay_bytes_max: 0,
         client_timeout_us: timeout_us * rng.uniform(2, 8) / 4,
         wait_max_us: 0,
-        clients_stay_near: false,
+        clients_prefer_own_zone: false,
         feature_level: 0,
-        upgraded_us: 0,
+        upgrade_at_us: 0,
         record_file_bytes: 0,
     }
 }

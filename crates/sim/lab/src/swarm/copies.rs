@@ -17,10 +17,13 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
             timeline.add(at, Fault::Cloned { member });
             continue;
         }
-        timeline.add(at, Fault::Copied { member });
+        timeline.add(at, Fault::CopyDirectory { member });
         let (rollback_at, down_us) =
             (at + timeline.sample_duration(5, 1_500, rng), timeline.sample_duration(5, 300, rng));
-        timeline.add(rollback_at, Fault::PutBack { member, is_image: rng.percent(40), down_us });
+        timeline.add(
+            rollback_at,
+            Fault::RollBackDirectory { member, is_image: rng.percent(40), down_us },
+        );
         // Crash peers that have the newer writes, so that they lose their latest record of peer
         // progress and are down when the copy starts.
         for other in timeline.members.clone() {
@@ -43,7 +46,11 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
         let is_forced = rng.percent(75);
         timeline.add(
             at,
-            if is_forced { Fault::Forced { member, keep } } else { Fault::Restored { member } },
+            if is_forced {
+                Fault::ForceNewCluster { member, keep }
+            } else {
+                Fault::RestoreBackup { member }
+            },
         );
     }
 }

@@ -20,11 +20,11 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
                 timeline.members.retain(|other| *other != member);
                 for _ in 0..rng.uniform(1, 3) {
                     let restart_delay = timeline.sample_duration(50, 1_500, rng);
-                    timeline.add(at + for_us + restart_delay, Fault::Comeback { member });
+                    timeline.add(at + for_us + restart_delay, Fault::RestartRemoved { member });
                 }
             }
-            0 | 1 => timeline.add(at, Fault::Forged { member, for_us }),
-            _ => timeline.add(at, Fault::Reborn { member, down_us: for_us }),
+            0 | 1 => timeline.add(at, Fault::ForgeIncarnations { member, for_us }),
+            _ => timeline.add(at, Fault::RestartEmpty { member, down_us: for_us }),
         }
     }
 }

@@ -52,17 +52,17 @@ impl LeaseWorkload<'_> {
         // The store's minimum TTL is one second.
         let ttl_ms = rng.uniform(1000, 1500);
         let (holder, ttl_us) = (self.holder, ttl_ms * 1000);
-        self.push(at, holder, StoreCall::LeaseClaim { id, ttl_ms });
+        self.push(at, holder, StoreCall::LeaseGrantWithId { id, ttl_ms });
         // Occasionally take over another lease's key.
         let key = FIRST_LOCK + if rng.percent(20) { rng.uniform_u32(1, self.id_count) } else { id };
         let serial = self.attach(at + rng.uniform(0, ttl_us / 2), key, id);
         if rng.percent(10) {
-            self.push(at + ttl_us * 3 / 4, holder, StoreCall::LeaseClaim { id, ttl_ms });
+            self.push(at + ttl_us * 3 / 4, holder, StoreCall::LeaseGrantWithId { id, ttl_ms });
         }
         let end = at + ttl_us + self.commit_delay(rng);
         match rng.uniform(0, 9) {
             0..=5 => {
-                self.push(end, holder + 1, StoreCall::LeaseBreak { id, key, holder, serial });
+                self.push(end, holder + 1, StoreCall::LeaseRevokeIf { id, key, holder, serial });
                 end + self.commit_delay(rng) / 4
             }
             6..=8 => {
@@ -79,7 +79,7 @@ impl LeaseWorkload<'_> {
     fn attach(&mut self, at: u64, key: Key, id: u32) -> Serial {
         *self.last_serial += 1;
         let serial = *self.last_serial;
-        self.push(at, self.holder, StoreCall::Attach { key, id, serial });
+        self.push(at, self.holder, StoreCall::PutWithLease { key, id, serial });
         serial
     }
 

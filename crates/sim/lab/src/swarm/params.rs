@@ -59,7 +59,7 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         snapshot_chunk_bytes: rng.log_uniform_u32(64, 8 << 10),
         append_bytes_max,
         in_flight_max,
-        kept_bytes_max: if rng.percent(small_retention_percent) {
+        retained_bytes_max: if rng.percent(small_retention_percent) {
             rng.log_uniform_u32(1, 4 << 10)
         } else {
             1 << 20
@@ -71,9 +71,9 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         replay_bytes_max,
         client_timeout_us: timeout_us * client_timeout_factor,
         wait_max_us: 0,
-        clients_stay_near: false,
+        clients_prefer_own_zone: false,
         feature_level,
-        upgraded_us,
+        upgrade_at_us: upgraded_us,
         record_file_bytes,
     }
 }

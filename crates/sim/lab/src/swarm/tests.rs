@@ -61,12 +61,12 @@ fn events_are_sorted_and_serials_unique() {
                 .iter()
                 .filter_map(|call| match call.item.call {
                     StoreCall::Append { serial, .. }
-                    | StoreCall::Attach { serial, .. }
+                    | StoreCall::PutWithLease { serial, .. }
                     | StoreCall::CompareAndPut { serial, .. }
                     | StoreCall::Lock { serial, .. }
                     | StoreCall::Put { serial, .. }
                     | StoreCall::PutBoth { serial, .. }
-                    | StoreCall::PutIfSpan { serial, .. } => Some(serial),
+                    | StoreCall::PutIfSpanUnchanged { serial, .. } => Some(serial),
                     _ => None,
                 })
                 .collect();

@@ -211,19 +211,20 @@ impl ClientWorkload<'_> {
                 StoreCall::PutBoth { first: key, second, serial: self.next_serial() }
             }
             OpKind::PutBoth => StoreCall::Put { key, serial: self.next_serial() },
-            OpKind::PutIfSpan => StoreCall::PutIfSpan {
+            OpKind::PutIfSpan => StoreCall::PutIfSpanUnchanged {
                 span: self.sample_span(rng),
                 key,
                 serial: self.next_serial(),
             },
-            OpKind::ReadBackward => StoreCall::ReadBack {
+            OpKind::ReadBackward => StoreCall::ReadStreamBackward {
                 stream: key,
                 bytes_max: rng.log_uniform_u32(1, 4 << 10),
                 linearizable,
             },
-            OpKind::ReadNext => {
-                StoreCall::ReadOn { bytes_max: rng.log_uniform_u32(1, 16 << 10), linearizable }
-            }
+            OpKind::ReadNext => StoreCall::ReadAllStreams {
+                bytes_max: rng.log_uniform_u32(1, 16 << 10),
+                linearizable,
+            },
             OpKind::ReadStream => StoreCall::ReadStream {
                 stream: key,
                 bytes_max: rng.log_uniform_u32(1, 4 << 10),
@@ -260,14 +261,20 @@ impl ClientWorkload<'_> {
             ExpectedStreamState::Anything,
             ExpectedStreamState::Anything,
             ExpectedStreamState::New,
-            ExpectedStreamState::NoneLike,
-            ExpectedStreamState::NoneLike,
+            ExpectedStreamState::NoUnreadOfSameKind,
+            ExpectedStreamState::NoUnreadOfSameKind,
             ExpectedStreamState::Revision,
             ExpectedStreamState::Revision,
         ]);
         let count = if rng.percent(70) { 1 } else { rng.uniform_u32(0, 5) };
         let is_once = rng.percent(50) || expect == ExpectedStreamState::New;
-        StoreCall::Append { stream, serial: self.next_serial(), count, expect, is_once }
+        StoreCall::Append {
+            stream,
+            serial: self.next_serial(),
+            count,
+            expect,
+            has_dedup_key: is_once,
+        }
     }
 
     /// Generates the next call of a lock's lifecycle: grant, lock, renew, unlock or revoke.

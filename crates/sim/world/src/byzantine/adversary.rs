@@ -43,7 +43,7 @@ struct ActiveLie {
 impl Adversary {
     pub(super) fn new(ctx: &PbftSimContext<'_>) -> Self {
         let (coalition, rng) =
-            (Coalition::new(ctx.script.liars()), ctx.rngs.rng(RngDomain::Lie, 0, 0));
+            (Coalition::new(ctx.script.byzantine_members()), ctx.rngs.rng(RngDomain::Lie, 0, 0));
         Self { coalition, active_lies: Vec::new(), rng, has_flooded: false }
     }
 
@@ -59,7 +59,7 @@ impl Adversary {
         self.has_flooded |= lie == Lie::Flood;
         self.active_lies.push(ActiveLie { fault, member, lie });
         // `Garble` runs last, because the other lies do arithmetic on a message's fields.
-        self.active_lies.sort_by_key(|active| active.lie == Lie::Garble);
+        self.active_lies.sort_by_key(|active| active.lie == Lie::CorruptBytes);
     }
 
     pub(super) fn stop_lie(&mut self, fault: usize) {
@@ -132,7 +132,7 @@ impl Adversary {
                 Lie::Flood => noise::flood(&mut liar),
                 Lie::Impersonate => forgery::impersonate(&mut liar),
                 Lie::Replay => noise::replay(&mut liar),
-                Lie::Usurp => proposals::propose_out_of_turn(&mut liar),
+                Lie::ProposeOutOfTurn => proposals::propose_out_of_turn(&mut liar),
                 Lie::WrongCertificates => certificates::send_invalid(&mut liar),
                 Lie::WrongSnapshots => snapshots::advertise(&mut liar),
                 _ => {}
@@ -166,10 +166,10 @@ fn alter(
         (Lie::Silent { to: ignored }, _) if ignored.contains(&to) => return None,
         (Lie::WithholdCommits, PbftMessage::Commit(_) | PbftMessage::Decisions(_))
         | (Lie::WithholdPrepares, PbftMessage::Prepare { .. }) => return None,
-        (Lie::Boast, PbftMessage::Status(status)) => {
+        (Lie::WrongStatus, PbftMessage::Status(status)) => {
             PbftMessage::Status(noise::falsify_status(liar, status))
         }
-        (Lie::Complain, PbftMessage::Status(status)) => {
+        (Lie::DemandViewChange, PbftMessage::Status(status)) => {
             PbftMessage::Status(synod_pbft::PbftStatus { suspects: true, ..status })
         }
         (
@@ -182,7 +182,7 @@ fn alter(
         (Lie::Equivocate { to: deceived }, message) => {
             proposals::equivocate(liar, to, deceived.contains(&to), message)
         }
-        (Lie::Garble, message) => noise::garble(liar, message)?,
+        (Lie::CorruptBytes, message) => noise::garble(liar, message)?,
         (Lie::WrongCertificates, PbftMessage::Handover(handover)) => {
             certificates::send_stale_epoch_decisions(liar, to, &handover);
             PbftMessage::Handover(handover)

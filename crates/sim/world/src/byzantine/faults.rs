@@ -63,7 +63,7 @@ impl PbftCluster<'_> {
                 let index = self.host_index(*member, TwinSide::First)?;
                 self.hosts[index].disk.stuck_until = until(for_us);
             }
-            Fault::FaultyClient { trick: attack } => {
+            Fault::FaultyClient { attack } => {
                 self.faulty_client.start_attack(&mut self.ctx, *attack);
             }
             Fault::Lie { member, lie: Lie::Twins { period_us, is_blank }, .. } => {

@@ -61,12 +61,12 @@ impl FaultyClient {
         let chosen = rng.below(committee.roster.members().len() as u64) as usize;
         for (index, to) in settings::numbers(&committee.roster).enumerate() {
             let request = match attack {
-                ClientAttack::Chatter => sign(&key, 1, wall, 0),
+                ClientAttack::FillerRequests => sign(&key, 1, wall, 0),
                 ClientAttack::Equivocate => sign(&key, 2, wall, u64::from(index < chosen)),
                 ClientAttack::Forge => sign(&forger, 3, wall, 0),
-                ClientAttack::Sessions => sign(&key, 10 + self.rounds, random_time, 0),
-                ClientAttack::Whisper if index == chosen => sign(&key, 4, wall, 0),
-                ClientAttack::Whisper => continue,
+                ClientAttack::FloodSessions => sign(&key, 10 + self.rounds, random_time, 0),
+                ClientAttack::SendToOneMember if index == chosen => sign(&key, 4, wall, 0),
+                ClientAttack::SendToOneMember => continue,
             };
             let epoch = committee.epoch;
             ctx.send(node, to, PbftPacket::Request { request, epoch, is_unicast: false });

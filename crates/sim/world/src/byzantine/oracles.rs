@@ -52,7 +52,7 @@ pub(super) fn violation(oracle: &'static str, node: NodeId, message: &str) -> Or
 
 impl PbftOracles {
     pub(super) fn new(script: &Script, options: PbftOptions, initial_epochs: &EpochChain) -> Self {
-        let liars = script.liars();
+        let liars = script.byzantine_members();
         Self {
             options,
             epochs: initial_epochs.clone(),

@@ -10,7 +10,7 @@ use synod_keyspace::{
     Txn, TxnResponse,
 };
 use synod_record::{
-    CallOutcome, ClientId, ExpectedStreamState, Key, KeyRead, KeySpan, LOCK_KEYS, NO_LEASE,
+    CallOutcome, ClientId, ExpectedStreamState, FIRST_LOCK_KEY, Key, KeyRead, KeySpan, NO_LEASE,
     ObservedRecord, Serial, StoreCall, StreamCursors,
 };
 use synod_record::{
@@ -49,7 +49,7 @@ pub(crate) fn plan(
     let no_lease = "the client has no such lease";
     let known = context.knowledge.streams().cursors_for(call);
     Ok(match *call {
-        StoreCall::Append { stream, serial, count, expect, is_once } => {
+        StoreCall::Append { stream, serial, count, expect, has_dedup_key: is_once } => {
             let record = |nth| build_record(stream, (serial, nth), context.client, is_once);
             txn(Txn::new(vec![Op::Append(Append {
                 keyspace: KEYSPACE,
@@ -58,8 +58,8 @@ pub(crate) fn plan(
                 records: (0..count).map(record).collect(),
             })]))
         }
-        StoreCall::Attach { key, id, serial } => {
-            let put = put(LOCK_KEYS + key, serial, context.client);
+        StoreCall::PutWithLease { key, id, serial } => {
+            let put = put(FIRST_LOCK_KEY + key, serial, context.client);
             txn(Txn::new(vec![Op::Put(put.with_lease(LeaseId::new(id.into())))]))
         }
         StoreCall::CompareAndPut { key, serial } => {
@@ -70,7 +70,7 @@ pub(crate) fn plan(
             conditional(key, check, Op::Put(put(key, serial, context.client)))
         }
         StoreCall::Compact { keep } => {
-            let newest = context.knowledge.newest().get();
+            let newest = context.knowledge.newest_revision().get();
             let revision = Revision::new(newest.saturating_sub(keep));
             if revision == Revision::ZERO {
                 return Err("no known revision to compact");
@@ -90,14 +90,17 @@ pub(crate) fn plan(
             RequestPlan::Read(RangeRequest::new(KEYSPACE, KeyRange::all()), linearizable)
         }
         StoreCall::GetSpan { span, offset, limit, linearizable } => {
-            let revision = offset.map(|offset| revision_at(context.knowledge.newest(), offset));
+            let revision =
+                offset.map(|offset| revision_at(context.knowledge.newest_revision(), offset));
             let whole = RangeRequest::new(KEYSPACE, key_range(span));
             RequestPlan::Read(RangeRequest { revision, limit, ..whole }, linearizable)
         }
-        StoreCall::LeaseBreak { id, key, holder, serial } => {
-            break_lease(LeaseId::new(id.into()), LOCK_KEYS + key, &encode_value(serial, holder))
-        }
-        StoreCall::LeaseClaim { id, ttl_ms } => {
+        StoreCall::LeaseRevokeIf { id, key, holder, serial } => break_lease(
+            LeaseId::new(id.into()),
+            FIRST_LOCK_KEY + key,
+            &encode_value(serial, holder),
+        ),
+        StoreCall::LeaseGrantWithId { id, ttl_ms } => {
             let ttl = Duration::from_millis(ttl_ms);
             propose(Command::LeaseGrant { id: LeaseId::new(id.into()), ttl })
         }
@@ -110,7 +113,7 @@ pub(crate) fn plan(
             propose(Command::LeaseRevoke { id: context.lease.ok_or(no_lease)? })
         }
         StoreCall::Lock { key, serial, .. } => {
-            let key = LOCK_KEYS + key;
+            let key = FIRST_LOCK_KEY + key;
             let put = put(key, serial, context.client).with_lease(context.lease.ok_or(no_lease)?);
             conditional(key, KeyCheck::Absent, Op::Put(put))
         }
@@ -121,33 +124,34 @@ pub(crate) fn plan(
             Op::Put(put(first, serial, context.client)),
             Op::Put(put(second, serial, context.client)),
         ])),
-        StoreCall::PutIfSpan { span, key, serial } => {
-            let check = KeyCheck::ModRevision(CompareOp::Less, context.knowledge.newest().next());
+        StoreCall::PutIfSpanUnchanged { span, key, serial } => {
+            let check =
+                KeyCheck::ModRevision(CompareOp::Less, context.knowledge.newest_revision().next());
             let compares = vec![Compare { keyspace: KEYSPACE, range: key_range(span), check }];
             let then = vec![Op::Put(put(key, serial, context.client))];
             txn(Txn { compares, then, otherwise: vec![count(key)] })
         }
-        StoreCall::ReadBack { stream, bytes_max, linearizable } => {
-            let pick = match known.backward {
+        StoreCall::ReadStreamBackward { stream, bytes_max, linearizable } => {
+            let pick = match known.backward_from {
                 Position::ZERO => RecordSelector::Last(key_name(stream).as_str().into()),
                 back => RecordSelector::BackwardFrom(back),
             };
             read_records(pick, bytes_max, linearizable)
         }
-        StoreCall::ReadOn { bytes_max, linearizable } => {
+        StoreCall::ReadAllStreams { bytes_max, linearizable } => {
             read_records(RecordSelector::After(known.read_position), bytes_max, linearizable)
         }
         StoreCall::ReadStream { stream, bytes_max, linearizable } => {
             let stream = key_name(stream).as_str().into();
             read_records(
-                RecordSelector::Stream { stream, after: known.forward },
+                RecordSelector::Stream { stream, after: known.forward_after },
                 bytes_max,
                 linearizable,
             )
         }
         StoreCall::Unlock { key } => {
             let token = context.lock.ok_or("the client does not hold the lock")?;
-            let key = LOCK_KEYS + key;
+            let key = FIRST_LOCK_KEY + key;
             let held = KeyCheck::CreateRevision(CompareOp::Equal, token);
             conditional(key, held, delete(key))
         }
@@ -175,7 +179,7 @@ fn expected(
     match expect {
         ExpectedStreamState::Anything => AppendCondition::Any,
         ExpectedStreamState::New => AppendCondition::New,
-        ExpectedStreamState::NoneLike => AppendCondition::Unmatched {
+        ExpectedStreamState::NoUnreadOfSameKind => AppendCondition::Unmatched {
             query: same_kind_query(stream, serial),
             after: known.read_position,
         },
@@ -249,11 +253,11 @@ pub(crate) fn outcome(call: &StoreCall, response: MachineResponse) -> CallOutcom
         }
         MachineResponse::Range(RangeResponse { kvs, revision, .. }) => {
             let reads = kvs.iter().filter_map(|kv| decode_read(kv)).collect();
-            CallOutcome::Seen { revision, reads }
+            CallOutcome::Keys { revision, reads }
         }
         MachineResponse::Records { records, next, .. } => {
             let records =
-                records.iter().map(|record| ObservedRecord::from_appended(record)).collect();
+                records.iter().map(|record| ObservedRecord::from_stored(record)).collect();
             CallOutcome::Records { records, next }
         }
         MachineResponse::WatchOpened { start } => {

@@ -58,7 +58,7 @@ impl InFlightCall {
     /// none, unless the append expects them to be new, which would reject the retry.
     pub(crate) fn needs_session(&self) -> bool {
         let is_idempotent = match self.call {
-            StoreCall::Append { is_once, expect, .. } => {
+            StoreCall::Append { has_dedup_key: is_once, expect, .. } => {
                 is_once && expect != ExpectedStreamState::New
             }
             _ => false,
@@ -72,7 +72,7 @@ impl SimClient {
         self.knowledge.record(call, outcome);
         match (call, outcome) {
             (
-                StoreCall::LeaseClaim { id: lease, .. } | StoreCall::LeaseGrant { lease, .. },
+                StoreCall::LeaseGrantWithId { id: lease, .. } | StoreCall::LeaseGrant { lease, .. },
                 CallOutcome::Lease { id, .. },
             ) => {
                 self.leases.insert(*lease, LeaseId::new(*id));

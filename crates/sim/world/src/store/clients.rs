@@ -378,7 +378,7 @@ pub(crate) fn any_member(ctx: &StoreSimContext<'_>, client: NodeId, request_id: 
         let index = rng.below(members.len().max(1) as u64);
         members.get(usize::try_from(index).expect("index fits in usize")).copied()
     };
-    if ctx.script.tuning.clients_stay_near {
+    if ctx.script.tuning.clients_prefer_own_zone {
         let is_near = |member: &u32| ctx.network.zone(*member) == ctx.network.zone(client);
         let near: Vec<u32> = ctx.addresses.iter().copied().filter(is_near).collect();
         if let Some(member) = pick(&near) {

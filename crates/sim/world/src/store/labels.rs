@@ -4,8 +4,8 @@ use synod_base::LogPosition;
 use synod_keyspace::{Command, Op, RecordSelector, Txn};
 use synod_raft::{AppendOutcome, MessageBody, RaftMessage};
 use synod_record::{
-    CallOutcome, ExpectedStreamState, KeyRead, LOCK_KEYS, ObservedRecord, StoreCall, decode_serial,
-    key_name,
+    CallOutcome, ExpectedStreamState, FIRST_LOCK_KEY, KeyRead, ObservedRecord, StoreCall,
+    decode_serial, key_name,
 };
 
 use super::StoreNode;
@@ -252,18 +252,18 @@ fn txn_label(txn: &Txn) -> String {
 pub(crate) fn call(call: &StoreCall) -> String {
     let read_verb = |linearizable: bool| if linearizable { "get" } else { "stale get" };
     match call {
-        StoreCall::Append { stream, serial, count, expect, is_once } => {
+        StoreCall::Append { stream, serial, count, expect, has_dedup_key: is_once } => {
             let once = if *is_once { " once" } else { "" };
             let condition = match expect {
                 ExpectedStreamState::Anything => "",
                 ExpectedStreamState::New => " if new",
-                ExpectedStreamState::NoneLike => " if none of its kind is new",
+                ExpectedStreamState::NoUnreadOfSameKind => " if none of its kind is new",
                 ExpectedStreamState::Revision => " if unchanged",
             };
             format!("append {count} #{serial} to {}{once}{condition}", key_name(*stream))
         }
-        StoreCall::Attach { key, id, serial } => {
-            format!("put {}=#{serial} under lease {id}", key_name(LOCK_KEYS + key))
+        StoreCall::PutWithLease { key, id, serial } => {
+            format!("put {}=#{serial} under lease {id}", key_name(FIRST_LOCK_KEY + key))
         }
         StoreCall::CompareAndPut { key, serial } => {
             format!("put {}=#{serial} if unchanged", key_name(*key))
@@ -280,27 +280,29 @@ pub(crate) fn call(call: &StoreCall) -> String {
             let limit = limit.map_or(String::new(), |limit| format!(", first {limit}"));
             format!("{} {span}{at}{limit}", read_verb(*linearizable))
         }
-        StoreCall::LeaseBreak { id, serial, .. } => {
+        StoreCall::LeaseRevokeIf { id, serial, .. } => {
             format!("revoke lease {id} if it holds #{serial}")
         }
-        StoreCall::LeaseClaim { id, ttl_ms } => format!("claim lease {id} {ttl_ms} ms"),
+        StoreCall::LeaseGrantWithId { id, ttl_ms } => format!("claim lease {id} {ttl_ms} ms"),
         StoreCall::LeaseGrant { lease, ttl_ms } => format!("grant lease {lease} {ttl_ms} ms"),
         StoreCall::LeaseKeepAlive { lease } => format!("keep lease {lease}"),
         StoreCall::LeaseRevoke { lease } => format!("revoke lease {lease}"),
         StoreCall::Lock { key, serial, .. } => {
-            format!("take {} #{serial}", key_name(LOCK_KEYS + key))
+            format!("take {} #{serial}", key_name(FIRST_LOCK_KEY + key))
         }
         StoreCall::Put { key, serial } => format!("put {}=#{serial}", key_name(*key)),
         StoreCall::PutBoth { first, second, serial } => {
             format!("put {}, {}=#{serial}", key_name(*first), key_name(*second))
         }
-        StoreCall::PutIfSpan { span, key, serial } => {
+        StoreCall::PutIfSpanUnchanged { span, key, serial } => {
             format!("put {}=#{serial} if {span} is unchanged", key_name(*key))
         }
-        StoreCall::ReadBack { stream, .. } => format!("records of {} back", key_name(*stream)),
+        StoreCall::ReadStreamBackward { stream, .. } => {
+            format!("records of {} back", key_name(*stream))
+        }
         StoreCall::ReadStream { stream, .. } => format!("more records of {}", key_name(*stream)),
-        StoreCall::ReadOn { .. } => "more records".into(),
-        StoreCall::Unlock { key } => format!("free {}", key_name(LOCK_KEYS + key)),
+        StoreCall::ReadAllStreams { .. } => "more records".into(),
+        StoreCall::Unlock { key } => format!("free {}", key_name(FIRST_LOCK_KEY + key)),
         StoreCall::Watch { credit, span: None } => format!("watch, {credit} at a time"),
         StoreCall::Watch { credit, span: Some(span) } => {
             format!("watch {span}, {credit} at a time")
@@ -324,7 +326,7 @@ pub(crate) fn outcome(outcome: &CallOutcome) -> String {
             let records = records.iter().map(record).collect::<Vec<_>>().join(" ");
             format!("[{records}], then {next}")
         }
-        CallOutcome::Seen { revision, reads } => {
+        CallOutcome::Keys { revision, reads } => {
             let reads = reads.iter().map(read).collect::<Vec<_>>().join(" ");
             format!("[{reads}] at {revision}")
         }

@@ -89,7 +89,13 @@ fn start_successor(
     let revision = found.as_ref().map_or(Revision::ZERO, |found| found.revision);
     let reads =
         found.iter().flat_map(|found| &found.kvs).filter_map(|kv| decode_read(kv)).collect();
-    Ok(Successor { last, uncertain, inherited, revision, reads })
+    Ok(Successor {
+        last_entry: last,
+        uncertain_entries: uncertain,
+        inherited_revision: inherited,
+        revision,
+        reads,
+    })
 }
 
 fn bootstrap(backup: Backup, script: &Script) -> Result<(Replica, ModelDisk), String> {

@@ -109,7 +109,7 @@ impl StoreClients {
         let timeout_us = self.timeout_us;
         let state = self.client(client);
         let timer = state.watch.as_ref().map_or(WATCH_TIMER, |watch| watch.timer) + 1;
-        let newest = state.knowledge.newest();
+        let newest = state.knowledge.newest_revision();
         let from = if newest == Revision::ZERO { newest } else { newest.next() };
         let mut watch = SimWatch::new(credit, from);
         watch.span = span;

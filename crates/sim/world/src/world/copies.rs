@@ -126,7 +126,10 @@ impl SimProgressStores {
 }
 
 pub(crate) fn needs_peer_progress(fault: &Fault) -> bool {
-    matches!(fault, Fault::Cloned { .. } | Fault::Copied { .. } | Fault::PutBack { .. })
+    matches!(
+        fault,
+        Fault::Cloned { .. } | Fault::CopyDirectory { .. } | Fault::RollBackDirectory { .. }
+    )
 }
 
 impl<G: SimNode> World<'_, G> {

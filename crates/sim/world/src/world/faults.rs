@@ -24,13 +24,13 @@ pub(crate) fn members_max(script: &Script) -> usize {
     for timed in &script.faults {
         members += match &timed.item {
             Fault::Operator(OperatorAction::Add)
-            | Fault::PutBack { .. }
-            | Fault::Reborn { .. }
+            | Fault::RollBackDirectory { .. }
+            | Fault::RestartEmpty { .. }
             | Fault::Wipe { .. }
-            | Fault::Rot { .. }
+            | Fault::BitRot { .. }
             | Fault::SectorSwap { .. }
             | Fault::SegmentLost { .. }
-            | Fault::SnapshotRot { .. } => 1,
+            | Fault::SnapshotBitRot { .. } => 1,
             Fault::Operator(OperatorAction::Replace { voters }) => voters.len(),
             _ => 0,
         };
@@ -63,32 +63,32 @@ impl<G: SimNode> World<'_, G> {
         let until = |for_us: u64| now + Duration::from_micros(for_us);
         if let Some(member) = target_member(fault)
             && self.members.get((member as usize).wrapping_sub(1)).is_none_or(|state| state.is_lost)
-            && !matches!(fault, Fault::Comeback { .. })
+            && !matches!(fault, Fault::RestartRemoved { .. })
         {
             return false;
         }
         match fault {
             Fault::ClockJump { member, by_us } => self.member(*member).clock.jump(*by_us),
             Fault::Cloned { member } => return self.clone_member(*member),
-            Fault::Comeback { member } => return self.restart_removed(*member),
-            Fault::Copied { member } => return self.copy_directory(*member),
+            Fault::RestartRemoved { member } => return self.restart_removed(*member),
+            Fault::CopyDirectory { member } => return self.copy_directory(*member),
             Fault::Crash { member, keep, down_us } => {
                 return self.crash_for(*member, *keep, *down_us, false);
             }
-            Fault::DiskFull { member, for_us, spared } => {
+            Fault::DiskFull { member, for_us, allowed_ops: spared } => {
                 self.member(*member).drive.fill(until(*for_us), *spared);
             }
             Fault::DiskStuck { member, for_us } => {
                 self.member(*member).drive.stall_until(until(*for_us));
             }
             Fault::DiskSwap { first, second } => return self.swap_disks(*first, *second),
-            Fault::DiskSyncError { member, down_us, is_kept } => {
+            Fault::DiskSyncError { member, down_us, keeps_pages: is_kept } => {
                 let unwritten =
                     if *is_kept { SyncFailureMode::Kept } else { SyncFailureMode::Dropped };
                 self.member(*member).drive.fail_next_sync(unwritten, *down_us);
             }
-            Fault::Forced { member, keep } => return self.force(*member, *keep),
-            Fault::Forged { member, for_us } => return self.forge(*member, *for_us),
+            Fault::ForceNewCluster { member, keep } => return self.force(*member, *keep),
+            Fault::ForgeIncarnations { member, for_us } => return self.forge(*member, *for_us),
             Fault::Lie { member, lie: Lie::Equivocate { to }, for_us } => {
                 self.member(*member).deceived = (to.clone(), until(for_us.unwrap_or(u64::MAX)));
             }
@@ -104,18 +104,18 @@ impl<G: SimNode> World<'_, G> {
                 let member = self.member(*member);
                 member.paused_until = member.paused_until.max(until(*for_us));
             }
-            Fault::PutBack { member, is_image, down_us } => {
+            Fault::RollBackDirectory { member, is_image, down_us } => {
                 return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     world.roll_back(*member, *is_image, *down_us)
                 });
             }
-            Fault::Reborn { member, down_us } => {
+            Fault::RestartEmpty { member, down_us } => {
                 return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     world.restart_empty(*member, *down_us)
                 });
             }
-            Fault::Restored { member } => return self.restore(*member),
-            Fault::Rot { member, place: site_seed, down_us, is_unreadable } => {
+            Fault::RestoreBackup { member } => return self.restore(*member),
+            Fault::BitRot { member, site_seed, down_us, is_unreadable } => {
                 return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     if *is_unreadable {
                         return world.make_page_unreadable(*member, *site_seed, *down_us);
@@ -123,17 +123,17 @@ impl<G: SimNode> World<'_, G> {
                     world.corrupt_bytes(*member, *site_seed, *down_us)
                 });
             }
-            Fault::SegmentLost { member, place: site_seed, down_us } => {
+            Fault::SegmentLost { member, site_seed, down_us } => {
                 return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     world.lose_segment(*member, *site_seed, *down_us)
                 });
             }
-            Fault::SectorSwap { member, place: site_seed, is_lost, down_us } => {
+            Fault::SectorSwap { member, site_seed, is_lost, down_us } => {
                 return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     world.swap_sector(*member, *site_seed, *is_lost, *down_us)
                 });
             }
-            Fault::SnapshotRot { member, place: site_seed } => {
+            Fault::SnapshotBitRot { member, site_seed } => {
                 return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     world.corrupt_snapshot(*member, *site_seed)
                 });
@@ -181,10 +181,10 @@ impl<G: SimNode> World<'_, G> {
     ) -> bool {
         let is_wipe = matches!(
             self.ctx.script.faults[fault as usize].item,
-            Fault::PutBack { .. } | Fault::Reborn { .. } | Fault::Wipe { .. }
+            Fault::RollBackDirectory { .. } | Fault::RestartEmpty { .. } | Fault::Wipe { .. }
         );
         let is_snapshot =
-            matches!(self.ctx.script.faults[fault as usize].item, Fault::SnapshotRot { .. });
+            matches!(self.ctx.script.faults[fault as usize].item, Fault::SnapshotBitRot { .. });
         let is_entries = !is_wipe && !is_snapshot;
         if self.can_lose(member) || is_entries && self.can_lose_entries(member) {
             return f(self);
@@ -370,23 +370,23 @@ fn target_member(fault: &Fault) -> Option<u32> {
     match fault {
         Fault::ClockJump { member, .. }
         | Fault::Cloned { member }
-        | Fault::Comeback { member }
-        | Fault::Copied { member }
+        | Fault::RestartRemoved { member }
+        | Fault::CopyDirectory { member }
         | Fault::Crash { member, .. }
         | Fault::DiskFull { member, .. }
         | Fault::DiskStuck { member, .. }
         | Fault::DiskSyncError { member, .. }
-        | Fault::Forced { member, .. }
-        | Fault::Forged { member, .. }
+        | Fault::ForceNewCluster { member, .. }
+        | Fault::ForgeIncarnations { member, .. }
         | Fault::Lie { member, .. }
         | Fault::Pause { member, .. }
-        | Fault::PutBack { member, .. }
-        | Fault::Reborn { member, .. }
-        | Fault::Restored { member }
-        | Fault::Rot { member, .. }
+        | Fault::RollBackDirectory { member, .. }
+        | Fault::RestartEmpty { member, .. }
+        | Fault::RestoreBackup { member }
+        | Fault::BitRot { member, .. }
         | Fault::SectorSwap { member, .. }
         | Fault::SegmentLost { member, .. }
-        | Fault::SnapshotRot { member, .. }
+        | Fault::SnapshotBitRot { member, .. }
         | Fault::TimerStarvation { member, .. }
         | Fault::Wipe { member } => Some(*member),
         Fault::DiskSwap { .. }
@@ -402,7 +402,7 @@ pub(crate) fn fault_duration_us(fault: &Fault) -> Option<u64> {
     match fault {
         Fault::DiskFull { for_us, .. }
         | Fault::DiskStuck { for_us, .. }
-        | Fault::Forged { for_us, .. }
+        | Fault::ForgeIncarnations { for_us, .. }
         | Fault::Link { for_us, .. }
         | Fault::Partition { for_us, .. }
         | Fault::Pause { for_us, .. }
@@ -417,8 +417,8 @@ fn label(fault: &Fault) -> (u32, String) {
     match fault {
         Fault::ClockJump { member, by_us } => (*member, format!("clock jumps by {by_us} us")),
         Fault::Cloned { member } => (*member, "a clone runs elsewhere".into()),
-        Fault::Comeback { member } => (*member, "starts again, though removed".into()),
-        Fault::Copied { member } => (*member, "directory is copied".into()),
+        Fault::RestartRemoved { member } => (*member, "starts again, though removed".into()),
+        Fault::CopyDirectory { member } => (*member, "directory is copied".into()),
         Fault::Crash { member, keep, .. } => {
             let keeps = match keep {
                 CrashRetention::All => "everything",
@@ -431,13 +431,15 @@ fn label(fault: &Fault) -> (u32, String) {
         Fault::DiskFull { member, .. } => (*member, "full disk".into()),
         Fault::DiskStuck { member, .. } => (*member, "stuck disk".into()),
         Fault::DiskSwap { first, second } => (*first, format!("disk swapped with n{second}")),
-        Fault::DiskSyncError { member, is_kept: true, .. } => {
+        Fault::DiskSyncError { member, keeps_pages: true, .. } => {
             (*member, "sync will fail, and its pages stay cached".into())
         }
         Fault::DiskSyncError { member, .. } => (*member, "sync will fail".into()),
-        Fault::FaultyClient { trick } => (0, format!("client {trick}")),
-        Fault::Forced { member, .. } => (*member, "a new cluster is forced from a copy".into()),
-        Fault::Forged { member, .. } => (*member, "edited directory".into()),
+        Fault::FaultyClient { attack: trick } => (0, format!("client {trick}")),
+        Fault::ForceNewCluster { member, .. } => {
+            (*member, "a new cluster is forced from a copy".into())
+        }
+        Fault::ForgeIncarnations { member, .. } => (*member, "edited directory".into()),
         Fault::Lie { member, lie, .. } => (*member, format!("liar: {lie}")),
         Fault::Link { from, to, state, .. } => {
             let word = match state {
@@ -456,19 +458,25 @@ fn label(fault: &Fault) -> (u32, String) {
             (0, format!("partition {groups}"))
         }
         Fault::Pause { member, .. } => (*member, "pause".into()),
-        Fault::PutBack { member, .. } => (*member, "crash, and starts from its old copy".into()),
-        Fault::Reborn { member, .. } => (*member, "crash, and starts with an empty disk".into()),
-        Fault::Restored { member } => (*member, "its backup is restored".into()),
-        Fault::Rot { member, is_unreadable: true, .. } => {
+        Fault::RollBackDirectory { member, .. } => {
+            (*member, "crash, and starts from its old copy".into())
+        }
+        Fault::RestartEmpty { member, .. } => {
+            (*member, "crash, and starts with an empty disk".into())
+        }
+        Fault::RestoreBackup { member } => (*member, "its backup is restored".into()),
+        Fault::BitRot { member, is_unreadable: true, .. } => {
             (*member, "crash, and a sector can't be read".into())
         }
-        Fault::Rot { member, .. } => (*member, "crash, and bit rot".into()),
+        Fault::BitRot { member, .. } => (*member, "crash, and bit rot".into()),
         Fault::SectorSwap { member, is_lost, .. } => {
             let effect = if *is_lost { "a write is lost" } else { "a write is misdirected" };
             (*member, format!("crash, and {effect}"))
         }
         Fault::SegmentLost { member, .. } => (*member, "crash, and a log file is lost".into()),
-        Fault::SnapshotRot { member, .. } => (*member, "its newest snapshot is corrupted".into()),
+        Fault::SnapshotBitRot { member, .. } => {
+            (*member, "its newest snapshot is corrupted".into())
+        }
         Fault::TimerStarvation { member, late_us, .. } => {
             (*member, format!("timers {late_us} us late"))
         }

@@ -59,7 +59,9 @@ impl SimHandshakes {
             needs_peer_progress(&timed.item)
                 || matches!(
                     timed.item,
-                    Fault::Comeback { .. } | Fault::Forged { .. } | Fault::Reborn { .. }
+                    Fault::RestartRemoved { .. }
+                        | Fault::ForgeIncarnations { .. }
+                        | Fault::RestartEmpty { .. }
                 )
         });
         let count = if is_needed { members_max } else { 0 };

@@ -21,8 +21,8 @@ fn random_fault(rng: &mut Xoshiro256, members: u32) -> Fault {
         0 => Fault::ClockJump { member, by_us: 5_000_000 - 1_000_000 * for_us.cast_signed() % 10 },
         1..5 => Fault::Crash { member, keep: random_retention(rng), down_us: for_us },
         5 => Fault::DiskStuck { member, for_us },
-        6 => Fault::DiskSyncError { member, down_us: for_us, is_kept: false },
-        7 => Fault::DiskFull { member, for_us, spared: 0 },
+        6 => Fault::DiskSyncError { member, down_us: for_us, keeps_pages: false },
+        7 => Fault::DiskFull { member, for_us, allowed_ops: 0 },
         8 => Fault::Link { from: member, to: other, state: LinkState::Cut, for_us },
         9 => Fault::Link { from: member, to: other, state: LinkState::Clogged, for_us },
         10 => {
@@ -30,10 +30,12 @@ fn random_fault(rng: &mut Xoshiro256, members: u32) -> Fault {
         }
         11 => Fault::Pause { member, for_us },
         12..14 => Fault::Partition { groups: vec![vec![member, other]], for_us },
-        14..16 => Fault::Rot { member, place: for_us, down_us: for_us, is_unreadable: false },
+        14..16 => {
+            Fault::BitRot { member, site_seed: for_us, down_us: for_us, is_unreadable: false }
+        }
         16 => Fault::SectorSwap {
             member,
-            place: for_us,
+            site_seed: for_us,
             is_lost: rng.chance(500_000),
             down_us: for_us,
         },
@@ -123,7 +125,8 @@ fn damaged_sole_voter_refuses_to_start() {
     let mut refused = 0;
     for seed in 0..20 {
         let script = with_calls(base_script(ConsensusProtocol::Raft, 1, 2, seed), 60);
-        let rot = Fault::Rot { member: 1, place: seed, down_us: 10_000, is_unreadable: false };
+        let rot =
+            Fault::BitRot { member: 1, site_seed: seed, down_us: 10_000, is_unreadable: false };
         let (run, _) = run_checked(&with_fault(script, 900_000, rot));
         assert_eq!(run.stats.damages, 1);
         refused += u32::from(!run.end.converged);
@@ -139,7 +142,8 @@ fn leader_repairs_corrupt_majority() {
         script.duration_us = 4_000_000;
         for member in 1..=3 {
             // The downtime is long enough that no member is repaired before the next is damaged.
-            let rot = Fault::Rot { member, place: seed, down_us: 2_000_000, is_unreadable: false };
+            let rot =
+                Fault::BitRot { member, site_seed: seed, down_us: 2_000_000, is_unreadable: false };
             script = with_fault(script, 1_000_000 + u64::from(member) * 1000, rot);
         }
         let (run, _) = run_checked(&script);

@@ -101,7 +101,7 @@ fn zone_affinity_avoids_partitioned_zone() {
         let mut script = base_script(ConsensusProtocol::Raft, 4, 4, 1);
         script.duration_us = 3_000_000;
         script.network.zones = vec![0, 0, 0, 1];
-        script.tuning.clients_stay_near = clients_stay_near;
+        script.tuning.clients_prefer_own_zone = clients_stay_near;
         // Longer than the client timeout.
         script.tuning.wait_max_us = 7_000_000;
         let fault = Fault::Partition { groups: vec![vec![4]], for_us: 3_000_000 };

@@ -7,11 +7,11 @@ use crate::rng::ScriptRng;
 use crate::swarm::SeedConfig;
 
 const CLIENT_ATTACKS: [ClientAttack; 5] = [
-    ClientAttack::Chatter,
+    ClientAttack::FillerRequests,
     ClientAttack::Equivocate,
     ClientAttack::Forge,
-    ClientAttack::Sessions,
-    ClientAttack::Whisper,
+    ClientAttack::FloodSessions,
+    ClientAttack::SendToOneMember,
 ];
 
 pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Fault>> {
@@ -34,7 +34,7 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
             if matches!(attack, Lie::Censor { .. }) {
                 faults.push(Timed {
                     at_us,
-                    item: Fault::FaultyClient { trick: ClientAttack::Chatter },
+                    item: Fault::FaultyClient { attack: ClientAttack::FillerRequests },
                 });
             }
             let make_fault = |member| Fault::Lie { member, lie: attack.clone(), for_us };
@@ -52,8 +52,10 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
     }
     if rng.percent(15) {
         let at_us = rng.uniform(0, config.duration_us);
-        faults
-            .push(Timed { at_us, item: Fault::FaultyClient { trick: *rng.pick(&CLIENT_ATTACKS) } });
+        faults.push(Timed {
+            at_us,
+            item: Fault::FaultyClient { attack: *rng.pick(&CLIENT_ATTACKS) },
+        });
     }
     faults
 }
@@ -74,19 +76,21 @@ fn pick_attacks(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
     let target_count = rng.uniform_u32(1, config.members / 2 + 1);
     let to = rng.sample(&initial_members, target_count as usize);
     match rng.uniform_u32(0, 30) {
-        0 => vec![Lie::Boast],
+        0 => vec![Lie::WrongStatus],
         1 => vec![Lie::Censor { client: rng.uniform_u32(0, config.clients - 1) }],
-        2 => vec![Lie::Complain],
+        2 => vec![Lie::DemandViewChange],
         3 => vec![Lie::Delay { by_us: timeout_us * rng.uniform(30, 95) / 100 }],
         4..=6 => vec![Lie::Equivocate { to }],
         7 => vec![Lie::Flood],
-        8 => vec![Lie::Garble],
+        8 => vec![Lie::CorruptBytes],
         9 => vec![Lie::Impersonate],
-        10 => vec![Lie::Invent],
-        11 => vec![Lie::Jump { by: *rng.pick(&[1, 3, 8, 11, 12, 16, 1 << 60, u64::MAX]) }],
-        12 => vec![Lie::Misdate { by_us: rng.log_uniform(timeout_us, 1_000 * timeout_us) }],
-        13 => vec![Lie::Mismatch],
-        14 => vec![Lie::Repeat],
+        10 => vec![Lie::ForgeRequests],
+        11 => vec![Lie::SkipSequences { by: *rng.pick(&[1, 3, 8, 11, 12, 16, 1 << 60, u64::MAX]) }],
+        12 => {
+            vec![Lie::FutureTimestamps { by_us: rng.log_uniform(timeout_us, 1_000 * timeout_us) }]
+        }
+        13 => vec![Lie::WrongDigest],
+        14 => vec![Lie::RepeatRequests],
         15 => vec![Lie::Replay],
         16 => vec![Lie::Silent { to: initial_members }],
         17 => vec![Lie::Silent { to }],
@@ -95,12 +99,12 @@ fn pick_attacks(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
             let period_us = rng.log_uniform(timeout_us / 4, 8 * timeout_us);
             vec![Lie::Twins { period_us, is_blank: rng.percent(30) }]
         }
-        22 => vec![Lie::Usurp],
+        22 => vec![Lie::ProposeOutOfTurn],
         23 | 24 => vec![Lie::WrongCertificates],
-        25 | 26 => vec![Lie::Complain, Lie::WrongNewView],
+        25 | 26 => vec![Lie::DemandViewChange, Lie::WrongNewView],
         27 => vec![Lie::WrongReplies],
-        28 => vec![Lie::Boast, Lie::WrongSnapshots],
-        29 => vec![Lie::Complain, Lie::WrongViewChange],
-        _ => vec![Lie::Complain, Lie::WithholdPrepares, Lie::WrongViewChange],
+        28 => vec![Lie::WrongStatus, Lie::WrongSnapshots],
+        29 => vec![Lie::DemandViewChange, Lie::WrongViewChange],
+        _ => vec![Lie::DemandViewChange, Lie::WithholdPrepares, Lie::WrongViewChange],
     }
 }

@@ -17,9 +17,9 @@ pub(super) fn disk_fault(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Sc
     match rng.uniform(0, last_kind) {
         0..=2 => timeline.add(at, Fault::DiskStuck { member, for_us }),
         3..=5 => {
-            timeline.add(at, Fault::DiskSyncError { member, down_us: for_us, is_kept: false });
+            timeline.add(at, Fault::DiskSyncError { member, down_us: for_us, keeps_pages: false });
         }
-        6 => timeline.add(at, Fault::DiskFull { member, for_us, spared: 0 }),
+        6 => timeline.add(at, Fault::DiskFull { member, for_us, allowed_ops: 0 }),
         _ => {
             let pair = timeline.pick_members(2, rng);
             if let [first, second] = *pair {
@@ -44,7 +44,7 @@ fn storage_fault(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng)
         }
         1..=3 => {
             let (for_us, spared) = (timeline.sample_duration(10, 600, rng), rng.uniform_u32(0, 12));
-            timeline.add(at, Fault::DiskFull { member, for_us, spared });
+            timeline.add(at, Fault::DiskFull { member, for_us, allowed_ops: spared });
             for_us
         }
         _ => {
@@ -54,7 +54,7 @@ fn storage_fault(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng)
             let (mut now, has_crash) = (at, timeline.config.is_enabled(FaultClass::Crash));
             for member in timeline.pick_members(count, rng) {
                 let down_us = timeline.sample_duration(1, 60, rng);
-                timeline.add(now, Fault::DiskSyncError { member, down_us, is_kept: true });
+                timeline.add(now, Fault::DiskSyncError { member, down_us, keeps_pages: true });
                 now += down_us + timeline.sample_duration(1, 100, rng);
             }
             now += timeline.sample_duration(10, 300, rng);
@@ -83,14 +83,18 @@ pub(super) fn corruption(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Sc
     let is_storage = timeline.config.profile == Profile::Storage;
     let is_unreadable = is_storage && rng.percent(60);
     let fault = if is_unreadable || rng.percent(65) {
-        Fault::Rot { member, place: position, down_us, is_unreadable }
+        Fault::BitRot { member, site_seed: position, down_us, is_unreadable }
     } else {
-        Fault::SectorSwap { member, place: position, is_lost: rng.percent(50), down_us }
+        Fault::SectorSwap { member, site_seed: position, is_lost: rng.percent(50), down_us }
     };
     let loses_file = is_storage && position.is_multiple_of(5);
     timeline.add(
         at,
-        if loses_file { Fault::SegmentLost { member, place: position, down_us } } else { fault },
+        if loses_file {
+            Fault::SegmentLost { member, site_seed: position, down_us }
+        } else {
+            fault
+        },
     );
     let mut now = at + down_us;
     if timeline.config.is_enabled(FaultClass::Crash) && rng.percent(40) {
@@ -148,7 +152,7 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
         // Corrupt a snapshot just before it may have to be sent.
         let member = timeline.pick_member(rng);
         let position = rng.uniform(0, u64::from(u32::MAX));
-        timeline.add(at + for_us - 1, Fault::SnapshotRot { member, place: position });
+        timeline.add(at + for_us - 1, Fault::SnapshotBitRot { member, site_seed: position });
     }
     let mut now = at + for_us;
     if rng.percent(40) {

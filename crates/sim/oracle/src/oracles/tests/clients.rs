@@ -1,7 +1,7 @@
 //! Tests the oracles for client responses.
 
 use synod_base::Revision;
-use synod_record::{CallOutcome, KeyRead, LOCK_KEYS, StoreCall};
+use synod_record::{CallOutcome, FIRST_LOCK_KEY, KeyRead, StoreCall};
 
 use super::harness::{
     CheckResult, OracleHarness, condition_failed, event, failed_oracle, read, read_outcome,
@@ -257,7 +257,7 @@ fn detects_spurious_compaction_error() {
     assert_eq!(failed_oracle(harness.compacted(5, 3)), "watch");
 }
 
-const LOCK: u32 = LOCK_KEYS + 3;
+const LOCK: u32 = FIRST_LOCK_KEY + 3;
 
 fn grant(harness: &mut OracleHarness, client: u32, id: u64) {
     let grant = StoreCall::LeaseGrant { lease: 1, ttl_ms: 2000 };

@@ -244,7 +244,7 @@ impl OracleHarness {
             digest: Digest::default(),
             revision: Revision::new(self.newest_revision),
             reads: self.keys.iter().map(read).collect(),
-            records: Vec::new(),
+            record_files: Vec::new(),
         }
     }
 }
@@ -405,7 +405,7 @@ pub(super) fn read_outcome(revision: u64, reads: &[(Key, Serial, u64, u64)]) -> 
     let reads = reads
         .iter()
         .map(|(key, serial, modified, created)| read(*key, *serial, *modified, *created));
-    CallOutcome::Seen { revision: Revision::new(revision), reads: reads.collect() }
+    CallOutcome::Keys { revision: Revision::new(revision), reads: reads.collect() }
 }
 
 pub(super) fn read(key: Key, serial: Serial, modified: u64, created: u64) -> KeyRead {
@@ -464,7 +464,7 @@ fn script() -> Script {
             snapshot_chunk_bytes: 1024,
             append_bytes_max: 4096,
             in_flight_max: 4,
-            kept_bytes_max: 4096,
+            retained_bytes_max: 4096,
             uncommitted_bytes_max: 4096,
             history_revisions: 100,
             sessions_max: 0,
@@ -472,9 +472,9 @@ fn script() -> Script {
             replay_bytes_max: 0,
             client_timeout_us: 1_000_000,
             wait_max_us: 0,
-            clients_stay_near: false,
+            clients_prefer_own_zone: false,
             feature_level: 0,
-            upgraded_us: 0,
+            upgrade_at_us: 0,
             record_file_bytes: 0,
         },
         network: NetworkParams {

@@ -1,23 +1,23 @@
 //! Tests successive leases with the same id.
 
-use synod_record::{CallOutcome, LOCK_KEYS, NO_LEASE, StoreCall};
+use synod_record::{CallOutcome, FIRST_LOCK_KEY, NO_LEASE, StoreCall};
 
 use super::harness::{CheckResult, OracleHarness, failed_oracle, write_outcome};
 
 const LEASE: CallOutcome = CallOutcome::Lease { id: 7, ttl_ms: 2000 };
 
 fn claim(harness: &mut OracleHarness) -> CheckResult {
-    harness.call(0, StoreCall::LeaseClaim { id: 7, ttl_ms: 2000 }, LEASE)
+    harness.call(0, StoreCall::LeaseGrantWithId { id: 7, ttl_ms: 2000 }, LEASE)
 }
 
 fn attach(harness: &mut OracleHarness, serial: u64) {
-    let op = harness.invoke(0, StoreCall::Attach { key: 3, id: 7, serial });
-    harness.apply_with_lease(Some(7), &[(LOCK_KEYS + 3, Some(serial))]).expect("a write");
+    let op = harness.invoke(0, StoreCall::PutWithLease { key: 3, id: 7, serial });
+    harness.apply_with_lease(Some(7), &[(FIRST_LOCK_KEY + 3, Some(serial))]).expect("a write");
     harness.respond(0, op, write_outcome(harness.newest_revision())).expect("a valid response");
 }
 
 fn delete(harness: &mut OracleHarness) -> CheckResult {
-    harness.apply(&[(LOCK_KEYS + 3, None)])
+    harness.apply(&[(FIRST_LOCK_KEY + 3, None)])
 }
 
 /// Returns a history in which the first lease was broken and the second was just granted.
@@ -25,7 +25,7 @@ fn harness_with_reused_id() -> OracleHarness {
     let mut harness = OracleHarness::new();
     claim(&mut harness).expect("a lease");
     attach(&mut harness, 10);
-    harness.invoke(1, StoreCall::LeaseBreak { id: 7, key: 3, holder: 0, serial: 10 });
+    harness.invoke(1, StoreCall::LeaseRevokeIf { id: 7, key: 3, holder: 0, serial: 10 });
     delete(&mut harness).expect("its lease was broken");
     claim(&mut harness).expect("the id is free");
     harness
@@ -37,7 +37,7 @@ fn reused_id_gets_full_ttl() {
         [claim, delete, |harness| {
             harness.call(
                 0,
-                StoreCall::Attach { key: 3, id: 7, serial: 12 },
+                StoreCall::PutWithLease { key: 3, id: 7, serial: 12 },
                 CallOutcome::Failed(NO_LEASE),
             )
         }];

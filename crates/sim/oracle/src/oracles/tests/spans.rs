@@ -60,7 +60,8 @@ fn checks_span_compares() {
     let put = |changed_key, succeeded: bool| {
         let mut harness = three_keys();
         harness.put(1, changed_key, 40).expect("a write that client 0 does not know of");
-        let op = harness.invoke(0, StoreCall::PutIfSpan { span: SPAN, key: 0, serial: 50 });
+        let op =
+            harness.invoke(0, StoreCall::PutIfSpanUnchanged { span: SPAN, key: 0, serial: 50 });
         if !succeeded {
             return harness.respond(0, op, condition_failed(5, None));
         }

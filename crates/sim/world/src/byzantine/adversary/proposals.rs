@@ -22,7 +22,7 @@ pub(super) fn alter(
     let (vote, time, requests) = (signed.vote, batch.time(), batch.requests());
     let with = |more: &[SignedRequest]| RequestBatch::new(time, [requests, more].concat());
     match lie {
-        Lie::Invent => {
+        Lie::ForgeRequests => {
             let forger =
                 Impostor { own: liar.host.key, victim: FakeKey::new(FIRST_CLIENT, 0).public_key() };
             let put = operation((0, Some(666)));
@@ -32,19 +32,19 @@ pub(super) fn alter(
                 with(&[SignedRequest::sign(&forger, liar.committee.cluster, 9, time, put)]),
             )
         }
-        Lie::Jump { by } => {
+        Lie::SkipSequences { by } => {
             propose(liar, PbftVote { sequence: vote.sequence.plus(*by), ..vote }, batch)
         }
-        Lie::Misdate { by_us } => propose(
+        Lie::FutureTimestamps { by_us } => propose(
             liar,
             vote,
             RequestBatch::new(time + Duration::from_micros(*by_us), requests.to_vec()),
         ),
-        Lie::Mismatch => {
+        Lie::WrongDigest => {
             let signed = liar.sign(PbftVote { digest: bogus_digest(vote.digest), ..vote });
             PbftMessage::PrePrepare { signed, batch }
         }
-        Lie::Repeat => {
+        Lie::RepeatRequests => {
             let again = liar.coalition.oldest_request.iter().chain(requests.first()).cloned();
             propose(liar, vote, with(&again.collect::<Vec<_>>()))
         }
