@@ -149,11 +149,11 @@ fn connection_string_hosts(text: &str) -> Vec<String> {
         let port = ports.first().copied().or(port.map(|(_, port)| *port)).filter(is_port);
         for host in hosts {
             let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
-            let listens = LISTEN_KEYS.contains(&key.as_str()) && is_loopback(host);
+            let is_listen_address = LISTEN_KEYS.contains(&key.as_str()) && is_loopback(host);
             // A remote host is external even with one of the app's ports.
             let port = port.filter(|port| is_loopback(host) || !port.contains(INTERNAL_MARKER));
             match port {
-                _ if listens => {}
+                _ if is_listen_address => {}
                 Some(port) if !host.contains(':') => found.push(format!("{host}:{port}")),
                 _ => found.push(host.to_owned()),
             }
@@ -195,15 +195,15 @@ fn url_addresses(before: &str, after: &str) -> Vec<String> {
     let scheme = before.rsplit(|c| !is_scheme_char(c)).next().unwrap_or_default();
     let authority = after.split(['/', '?', '#']).next().unwrap_or_default();
     let hosts = authority.rsplit_once('@').map_or(authority, |(_, hosts)| hosts);
-    let is_among = |schemes: &[&str]| scheme.split('+').any(|part| schemes.contains(&part));
+    let has_scheme_in = |schemes: &[&str]| scheme.split('+').any(|part| schemes.contains(&part));
     let (path, query) =
         after[authority.len()..].split_once('?').unwrap_or((&after[authority.len()..], ""));
-    if is_among(&SOCKET_SCHEMES) {
+    if has_scheme_in(&SOCKET_SCHEMES) {
         let address = format!("{scheme}://{hosts}{path}");
         return Vec::from_iter((!address.contains("SYNOD_DATA")).then_some(address));
     }
     // A host in the query is handled as a connection string setting.
-    if hosts.is_empty() && is_among(&SERVER_SCHEMES) && !query.contains("host=") {
+    if hosts.is_empty() && has_scheme_in(&SERVER_SCHEMES) && !query.contains("host=") {
         return vec![format!("{scheme}://{path}")];
     }
     if LOCAL_SCHEMES.contains(&scheme) || hosts.is_empty() {

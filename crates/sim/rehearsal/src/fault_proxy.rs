@@ -17,8 +17,8 @@ use crate::fault_proxy::exchange::CallExchange;
 use crate::idempotency::ResponseSummary;
 use crate::{CallFault, CallerKind, FaultInjector, PendingCall, RecordedCall, RecordedResponse};
 
-const LISTENER: TaskKind = TaskKind::transient("rehearsal-listener");
-const CALLER: TaskKind = TaskKind::transient("rehearsal-caller");
+const LISTENER_TASK: TaskKind = TaskKind::transient("rehearsal-listener");
+const CONNECTION_TASK: TaskKind = TaskKind::transient("rehearsal-caller");
 
 /// Capacity of the kill queue. Kills run one at a time, and each call waits for its own.
 const KILLS_WAITING_MAX: usize = 16;
@@ -96,7 +96,7 @@ impl FaultProxy {
     pub async fn listen(&self, edge: CallEdge) -> io::Result<SocketAddr> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        self.0.tasks.spawn(LISTENER, self.clone().accept(listener, Arc::new(edge)));
+        self.0.tasks.spawn(LISTENER_TASK, self.clone().accept(listener, Arc::new(edge)));
         Ok(address)
     }
 
@@ -128,7 +128,7 @@ impl FaultProxy {
         loop {
             // The client may have disconnected already.
             let Ok((stream, _)) = listener.accept().await else { continue };
-            self.0.tasks.spawn(CALLER, self.clone().serve(stream, edge.clone()));
+            self.0.tasks.spawn(CONNECTION_TASK, self.clone().serve(stream, edge.clone()));
         }
     }
 
@@ -186,7 +186,12 @@ impl FaultProxy {
 
     /// Compares a response with the first one for the same `identity`, or stores it if it is the
     /// first.
-    pub(crate) fn compare(&self, index: usize, identity: u64, summary: ResponseSummary) {
+    pub(crate) fn compare_with_first_response(
+        &self,
+        index: usize,
+        identity: u64,
+        summary: ResponseSummary,
+    ) {
         let mut state = self.state();
         let RecordingState { calls, first_responses: first, .. } = &mut *state;
         let Some(call) = calls.get_mut(index) else { return };
@@ -199,10 +204,10 @@ impl FaultProxy {
     }
 
     pub(crate) async fn kill(&self, victim: KillTarget) {
-        let (done, is_done) = oneshot::channel();
+        let (done, done_rx) = oneshot::channel();
         // The receiver is dropped when the rehearsal ends.
         if self.0.kills.send(KillRequest { victim, done }).await.is_ok() {
-            let _ = is_done.await;
+            let _ = done_rx.await;
         }
     }
 

@@ -16,7 +16,7 @@ pub(crate) struct ResponseSummary {
     pub(crate) location: Option<String>,
     pub(crate) body: Bytes,
     /// Whether the caller treats most 4xx statuses as "not applied", as sagas do.
-    pub(crate) is_final: bool,
+    pub(crate) is_saga_call: bool,
 }
 
 /// A value that differs between two responses to the same request.
@@ -110,7 +110,7 @@ impl ResponseSummary {
         }
         let is_rejected = second.status.is_client_error()
             && ![401, 403, 408, 425, 429].contains(&second.status.as_u16());
-        (is_rejected && second.is_final).then(|| ResponseDifference {
+        (is_rejected && second.is_saga_call).then(|| ResponseDifference {
             field: STATUS_FIELD.to_owned(),
             first: self.status.as_str().to_owned(),
             second: second.status.as_str().to_owned(),
@@ -143,17 +143,17 @@ fn compare_objects(path: &str, first: &Value, second: &Value) -> Option<Response
 fn id_candidate(value: &Value) -> Option<String> {
     match value {
         Value::String(text) if looks_like_id(text) => Some(text.clone()),
-        Value::Number(index) => Some(index.to_string()),
+        Value::Number(number) => Some(number.to_string()),
         _ => None,
     }
 }
 
 /// Returns whether `text` looks like `ch_17` or `Zx8r`, rather than a word, sentence or time.
 fn looks_like_id(text: &str) -> bool {
-    let is_name =
+    let is_word_with_digit =
         !text.contains(char::is_whitespace) && text.contains(|c: char| c.is_ascii_digit());
     let is_time = text.contains(':') && text.starts_with(|c: char| c.is_ascii_digit());
-    is_name && !is_time
+    is_word_with_digit && !is_time
 }
 
 /// Returns whether a field is expected to vary, such as `took_ms`, `requestId`, `paid-at` or
@@ -202,7 +202,7 @@ mod tests {
         check(r#"{"paid": "by 2 cards"}"#, r#"{"paid": "by 3 cards"}"#, None);
         check(r#"{"on": "2026-12-01T10:00:00Z"}"#, r#"{"on": "2026-12-01T10:00:01Z"}"#, None);
         for field in ["request_id", "requestId", "took-ms", "paidAt", "serverTime", "left"] {
-            let response = |index| format!(r#"{{"{field}": {index}}}"#);
+            let response = |value| format!(r#"{{"{field}": {value}}}"#);
             check(&response(1), &response(2), None);
         }
         check(r#"{"id": 1}"#, r#"{"error": "there already"}"#, None);

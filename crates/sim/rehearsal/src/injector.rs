@@ -37,25 +37,25 @@ pub struct PendingCall<'a> {
 pub struct FaultInjector {
     plan: FaultPlan,
     /// Services that are never killed.
-    spared: BTreeSet<String>,
+    spared_services: BTreeSet<String>,
     /// Number of calls per caller and callee.
-    counts: BTreeMap<(String, String), u32>,
+    call_counts: BTreeMap<(String, String), u32>,
     /// Identities of calls that were left without a response. Their retries always get one.
-    dropped: BTreeSet<u64>,
+    dropped_calls: BTreeSet<u64>,
     /// Number of kills per target.
     kills: BTreeMap<String, u32>,
 }
 
 impl FaultInjector {
     #[must_use]
-    pub fn new(plan: FaultPlan, spared: BTreeSet<String>) -> Self {
-        let (counts, dropped, kills) = Default::default();
-        Self { plan, spared, counts, dropped, kills }
+    pub fn new(plan: FaultPlan, spared_services: BTreeSet<String>) -> Self {
+        let (call_counts, dropped_calls, kills) = Default::default();
+        Self { plan, spared_services, call_counts, dropped_calls, kills }
     }
 
     /// Counts a call, and returns its 1-based position on its edge and its fault.
     pub fn next_fault(&mut self, request: &PendingCall<'_>) -> (u32, Option<CallFault>) {
-        let count = self.counts.entry((request.from.into(), request.to.into())).or_default();
+        let count = self.call_counts.entry((request.from.into(), request.to.into())).or_default();
         *count += 1;
         let nth = *count;
         let fault = self.plan.fault(request.from, request.to, nth);
@@ -79,23 +79,23 @@ impl FaultInjector {
             // legitimate second operation.
             CallFault::SendTwice => request.has_key || request.method.is_idempotent(),
             CallFault::Cut | CallFault::LoseResponse => {
-                !is_load && self.dropped.insert(request.identity)
+                !is_load && self.dropped_calls.insert(request.identity)
             }
             // The load still gets its response.
             CallFault::KillCalled if is_load => self.admit_kill(request.to),
             CallFault::KillCaller if request.caller != CallerKind::Service => false,
-            _ if self.dropped.contains(&request.identity) => false,
+            _ if self.dropped_calls.contains(&request.identity) => false,
             CallFault::KillCalled | CallFault::KillCaller => {
                 let is_callee = fault == CallFault::KillCalled;
                 let is_allowed = self.admit_kill(if is_callee { request.to } else { request.from });
-                is_allowed && self.dropped.insert(request.identity)
+                is_allowed && self.dropped_calls.insert(request.identity)
             }
         }
     }
 
     fn admit_kill(&mut self, name: &str) -> bool {
         let kills = self.kills.entry(name.to_owned()).or_default();
-        let is_allowed = *kills < KILLS_MAX && !self.spared.contains(name);
+        let is_allowed = *kills < KILLS_MAX && !self.spared_services.contains(name);
         *kills += u32::from(is_allowed);
         is_allowed
     }

@@ -18,7 +18,7 @@ pub struct FaultPlan {
     faults: Vec<CallFault>,
     period: u64,
     /// If set, only calls to this service get faults.
-    only: Option<String>,
+    only_callee: Option<String>,
 }
 
 impl FaultPlan {
@@ -26,11 +26,11 @@ impl FaultPlan {
     /// possible causes. Any `allowed.len()` consecutive seeds cover every fault.
     #[must_use]
     pub fn new(seed: u64, allowed: &[CallFault]) -> Self {
-        let plan = Self { seed, faults: Vec::new(), period: 1, only: None };
-        let required =
+        let plan = Self { seed, faults: Vec::new(), period: 1, only_callee: None };
+        let required_index =
             usize::try_from(seed % allowed.len().max(1) as u64).expect("index fits usize");
         let is_chosen = |(index, fault): &(usize, &CallFault)| {
-            *index == required || plan.hash(&["fault", fault.name()]).is_multiple_of(3)
+            *index == required_index || plan.hash(&["fault", fault.name()]).is_multiple_of(3)
         };
         let faults =
             allowed.iter().enumerate().filter(is_chosen).map(|(_, fault)| *fault).collect();
@@ -41,15 +41,15 @@ impl FaultPlan {
 
     /// Restricts the plan to calls to `service`, which keep the same faults.
     #[must_use]
-    pub fn only(self, service: &str) -> Self {
-        Self { only: Some(service.to_owned()), ..self }
+    pub fn restrict_to(self, service: &str) -> Self {
+        Self { only_callee: Some(service.to_owned()), ..self }
     }
 
     /// Returns the fault for the `nth` call from one service to another, counting from 1.
     #[must_use]
     pub fn fault(&self, from: &str, to: &str, nth: u32) -> Option<CallFault> {
         let hash = self.hash(&["call", from, to, &nth.to_string()]);
-        let is_targeted = self.only.as_ref().is_none_or(|only| only == to);
+        let is_targeted = self.only_callee.as_ref().is_none_or(|only| only == to);
         if self.faults.is_empty() || !is_targeted || !hash.is_multiple_of(self.period) {
             return None;
         }
@@ -104,9 +104,9 @@ mod tests {
         let plan = FaultPlan::new(7, &CallFault::ALL);
         assert_eq!(
             faults_from(&plan, "order"),
-            faults_from(&plan.clone().only("payment"), "order")
+            faults_from(&plan.clone().restrict_to("payment"), "order")
         );
-        assert!(faults_from(&plan.only("stock"), "order").iter().all(Option::is_none));
+        assert!(faults_from(&plan.restrict_to("stock"), "order").iter().all(Option::is_none));
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl RehearsalReport {
     /// Creates a report with one finding per service that applied a request twice, followed by the
     /// caller's `others`.
     #[must_use]
-    pub fn new(seed: u64, calls: Vec<RecordedCall>, others: Vec<RehearsalFinding>) -> Self {
+    pub fn new(seed: u64, calls: Vec<RecordedCall>, other_findings: Vec<RehearsalFinding>) -> Self {
         let mut findings: Vec<RehearsalFinding> = Vec::new();
         for (index, call) in calls.iter().enumerate() {
             let is_reported = |finding: &RehearsalFinding| matches!(finding, RehearsalFinding::AppliedTwice { service, .. } if *service == call.to);
@@ -93,7 +93,7 @@ impl RehearsalReport {
                 });
             }
         }
-        findings.extend(others);
+        findings.extend(other_findings);
         Self { seed, only: None, findings, calls }
     }
 

@@ -9,7 +9,7 @@ const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// Returns the trace id from the `traceparent` header.
 pub(crate) fn from_headers(headers: &HeaderMap) -> Option<String> {
     let context = TraceContext::parse(headers.get(TRACEPARENT)?.as_bytes())?;
-    Some(id(&context))
+    Some(trace_id(&context))
 }
 
 /// Starts a trace for an untraced call and returns its id, which is the same in every run of a
@@ -20,10 +20,10 @@ pub(crate) fn start(headers: &mut HeaderMap, [from, to]: [&str; 2], nth: u32) ->
     let context = TraceContext { trace, span, is_sampled: true };
     let value = HeaderValue::from_bytes(&context.header()).expect("hexadecimal digits");
     headers.insert(TRACEPARENT, value);
-    id(&context)
+    trace_id(&context)
 }
 
-fn id(context: &TraceContext) -> String {
+fn trace_id(context: &TraceContext) -> String {
     String::from_utf8_lossy(&context.header()[3..35]).into_owned()
 }
 

@@ -104,7 +104,7 @@ impl SeedSearch<'_> {
     fn plan(&self, seed: u64, only: Option<&str>) -> FaultPlan {
         let plan = FaultPlan::new(seed, self.faults);
         match only {
-            Some(service) => plan.only(service),
+            Some(service) => plan.restrict_to(service),
             None => plan,
         }
     }

@@ -30,10 +30,10 @@ const ATTEMPTS_MAX: u32 = 10;
 /// Polls an app's sagas and subscriptions until they are idle.
 pub struct DrainMonitor<'a> {
     app: &'a App,
-    allowed: &'a [String],
+    allowed_findings: &'a [String],
     /// Start of the wait, in Unix milliseconds.
     since_ms: u64,
-    until_ms: u64,
+    deadline_ms: u64,
     /// The attempt count and next retry time of each (saga, step) when first seen.
     first_seen: BTreeMap<(String, String), (u32, Option<u64>)>,
 }
@@ -44,7 +44,7 @@ pub struct DrainStatus {
     pub findings: Vec<RehearsalFinding>,
     /// Unfinished sagas that are not findings.
     open_sagas: usize,
-    open_subscriptions: usize,
+    lagging_subscriptions: usize,
     /// Whether further waiting may change the result.
     is_busy: bool,
 }
@@ -54,15 +54,16 @@ impl<'a> DrainMonitor<'a> {
     /// interrupts.
     pub async fn wait(
         app: &'a App,
-        allowed: &'a [String],
+        allowed_findings: &'a [String],
         client: &AdminClient,
         wait_for_daemon: impl AsyncFn() -> Result<()>,
         timeout: Duration,
         interrupts: &mut Interrupts,
     ) -> Result<Option<DrainStatus>> {
         let since_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default();
-        let until_ms = since_ms.saturating_add(millis(timeout));
-        let mut monitor = Self { app, allowed, since_ms, until_ms, first_seen: BTreeMap::new() };
+        let deadline_ms = since_ms.saturating_add(millis(timeout));
+        let mut monitor =
+            Self { app, allowed_findings, since_ms, deadline_ms, first_seen: BTreeMap::new() };
         tokio::select! {
             biased;
             () = interrupts.next() => Ok(None),
@@ -103,11 +104,16 @@ impl<'a> DrainMonitor<'a> {
         for mut entry in app.list_subscriptions().await?.subscriptions {
             if entry.dead > 0 {
                 // The first dead letter is reported instead of the last failure.
-                let first = app.list_dead_letters(&entry.name, 0).await?.dead.into_iter().next();
-                entry.failure =
-                    first.map(|DeadLetter { position, reason, attempts, at_ms, .. }| {
-                        DeliveryFailure { position, reason, attempt: attempts, at_ms }
-                    });
+                let first_dead_letter =
+                    app.list_dead_letters(&entry.name, 0).await?.dead.into_iter().next();
+                entry.failure = first_dead_letter.map(
+                    |DeadLetter { position, reason, attempts, at_ms, .. }| DeliveryFailure {
+                        position,
+                        reason,
+                        attempt: attempts,
+                        at_ms,
+                    },
+                );
             }
             self.check_subscription(&entry, &mut status);
         }
@@ -127,11 +133,12 @@ impl<'a> DrainMonitor<'a> {
         let is_stuck = saga.state == "stuck" && (!is_retrying || !failing.is_empty());
         // An undo that has not failed is queued behind the undo of a later nested saga, which is
         // listed separately.
-        let nested = steps
+        let nested_saga_index = steps
             .iter()
             .rposition(|step| step.state == "undoing" && step.action.starts_with("saga "));
         let can_progress = steps.iter().enumerate().any(|(index, step)| {
-            let is_queued = step.next_ms.is_none() && nested.is_some_and(|nested| index < nested);
+            let is_queued = step.next_ms.is_none()
+                && nested_saga_index.is_some_and(|nested_saga_index| index < nested_saga_index);
             !is_queued && self.can_progress(saga, step)
         });
         status.is_busy |= !is_stuck && (steps.is_empty() || can_progress);
@@ -155,7 +162,7 @@ impl<'a> DrainMonitor<'a> {
             id: saga.id.clone(),
             reason,
         };
-        self.add(stuck, status);
+        self.add_finding(stuck, status);
     }
 
     fn has_failed_again(&mut self, saga: &SagaView, step: &StepView) -> bool {
@@ -167,7 +174,8 @@ impl<'a> DrainMonitor<'a> {
 
     /// Returns whether a step may finish before the deadline without an approval or an event.
     fn can_progress(&self, saga: &SagaView, step: &StepView) -> bool {
-        let is_soon = |from_ms: u64, time| from_ms.saturating_add(millis(time)) < self.until_ms;
+        let ends_before_deadline =
+            |from_ms: u64, duration| from_ms.saturating_add(millis(duration)) < self.deadline_ms;
         let (verb, rest) = step.action.split_once(' ').unwrap_or_default();
         match verb {
             // A nested saga is listed separately.
@@ -177,11 +185,10 @@ impl<'a> DrainMonitor<'a> {
             // The saga becomes stuck at its deadline.
             "expect" => {
                 let spec = self.app.sagas.get(&saga.saga);
-                spec.is_some_and(|spec| is_soon(saga.started_ms, spec.deadline))
+                spec.is_some_and(|spec| ends_before_deadline(saga.started_ms, spec.deadline))
             }
-            "sleep" => {
-                humantime::parse_duration(rest).is_ok_and(|time| is_soon(step.since_ms, time))
-            }
+            "sleep" => humantime::parse_duration(rest)
+                .is_ok_and(|duration| ends_before_deadline(step.since_ms, duration)),
             _ => true,
         }
     }
@@ -197,18 +204,18 @@ impl<'a> DrainMonitor<'a> {
     }
 
     fn check_subscription(&self, entry: &SubscriptionStatus, status: &mut DrainStatus) {
-        let is_current = |failed: &&DeliveryFailure| {
-            entry.dead > 0 || entry.position < failed.position && failed.at_ms > self.since_ms
+        let is_current = |failure: &&DeliveryFailure| {
+            entry.dead > 0 || entry.position < failure.position && failure.at_ms > self.since_ms
         };
-        let failed = entry.failure.as_ref().filter(is_current);
+        let failure = entry.failure.as_ref().filter(is_current);
         let keeps_failing =
-            entry.dead == 0 && failed.is_some_and(|failed| failed.attempt >= ATTEMPTS_MAX);
+            entry.dead == 0 && failure.is_some_and(|failure| failure.attempt >= ATTEMPTS_MAX);
         let is_stalled = keeps_failing || !entry.held.is_empty();
         // A pull subscription may have no consumer.
         status.is_busy |=
             !is_stalled && entry.lag > 0 && (entry.to.is_some() || !entry.in_flight.is_empty());
-        let Some(DeliveryFailure { position, reason, attempt, .. }) = failed else {
-            status.open_subscriptions += usize::from(entry.lag > 0);
+        let Some(DeliveryFailure { position, reason, attempt, .. }) = failure else {
+            status.lagging_subscriptions += usize::from(entry.lag > 0);
             return;
         };
         let reason = match entry.dead {
@@ -218,16 +225,16 @@ impl<'a> DrainMonitor<'a> {
         };
         let to = self.app.subscriptions.get(&entry.name).and_then(|spec| spec.to.as_ref());
         let (subscription, reason) = (entry.name.clone(), replace_relay_name(&reason, to));
-        self.add(RehearsalFinding::Undelivered { subscription, reason }, status);
+        self.add_finding(RehearsalFinding::Undelivered { subscription, reason }, status);
     }
 
     /// Adds a finding unless `--allow` names it. Stuck sagas of the same name share one finding.
-    fn add(&self, finding: RehearsalFinding, status: &mut DrainStatus) {
+    fn add_finding(&self, finding: RehearsalFinding, status: &mut DrainStatus) {
         let name = allow_name(&finding);
-        if name.as_ref().is_some_and(|name| self.allowed.contains(name)) {
+        if name.as_ref().is_some_and(|name| self.allowed_findings.contains(name)) {
             return;
         }
-        match status.findings.iter_mut().find(|known| allow_name(known) == name) {
+        match status.findings.iter_mut().find(|existing| allow_name(existing) == name) {
             Some(RehearsalFinding::Stuck { count, .. }) => *count += 1,
             _ => status.findings.push(finding),
         }
@@ -237,15 +244,15 @@ impl<'a> DrainMonitor<'a> {
 impl DrainStatus {
     /// Describes the unfinished work that is not a finding.
     pub fn describe_unfinished(&self) -> Option<String> {
-        let counted = |count: usize, singular: &str, plural: &str| match count {
+        let format_count = |count: usize, singular: &str, plural: &str| match count {
             0 => None,
             1 => Some(format!("1 {singular}")),
             _ => Some(format!("{count} {plural}")),
         };
         let sagas =
-            counted(self.open_sagas, "saga that has not ended", "sagas that have not ended");
-        let behind = counted(
-            self.open_subscriptions,
+            format_count(self.open_sagas, "saga that has not ended", "sagas that have not ended");
+        let behind = format_count(
+            self.lagging_subscriptions,
             "subscription that is behind",
             "subscriptions that are behind",
         );
@@ -298,9 +305,14 @@ mod tests {
             [saga.x]\non = \"a.b\"\nexpect = [\"a.c\"]\nwithin = \"5s\"";
         let app =
             synod_manifest::parse(manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
-        let (app, first) = (&app.expect("valid manifest"), BTreeMap::new());
-        let mut monitor =
-            DrainMonitor { app, allowed: &[], since_ms: 100, until_ms: 60_000, first_seen: first };
+        let (app, first_seen) = (&app.expect("valid manifest"), BTreeMap::new());
+        let mut monitor = DrainMonitor {
+            app,
+            allowed_findings: &[],
+            since_ms: 100,
+            deadline_ms: 60_000,
+            first_seen,
+        };
         let mut status = DrainStatus::default();
         for polled in polls {
             status = DrainStatus::default();

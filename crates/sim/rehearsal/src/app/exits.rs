@@ -19,10 +19,10 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 pub struct ExitMonitor {
     /// The service and exit cause of each failed instance, by id.
-    failed: RefCell<BTreeMap<String, (String, String)>>,
+    failed_instances: RefCell<BTreeMap<String, (String, String)>>,
     /// Instances that have been ready. An earlier failure is ignored: it may be due to a killed
     /// dependency, and the instance is restarted.
-    were_ready: RefCell<BTreeSet<String>>,
+    ready_instances: RefCell<BTreeSet<String>>,
 }
 
 impl ExitMonitor {
@@ -41,12 +41,12 @@ impl ExitMonitor {
 
     /// Discards the recorded failures, such as those from startup.
     pub fn reset(&self) {
-        self.failed.borrow_mut().clear();
+        self.failed_instances.borrow_mut().clear();
     }
 
     /// Returns one finding per service with a failed instance that is not in `killed`.
     pub fn findings(&self, killed: &BTreeSet<String>) -> Vec<RehearsalFinding> {
-        let exits = self.failed.borrow();
+        let exits = self.failed_instances.borrow();
         let unexpected = exits.iter().filter(|(id, _)| !killed.contains(*id)).map(|(_, exit)| exit);
         let services: BTreeMap<&String, &String> =
             unexpected.map(|(service, cause)| (service, cause)).collect();
@@ -63,17 +63,17 @@ impl ExitMonitor {
                 let id = &report.instance.id;
                 let Some(status) = &report.status else { continue };
                 if status.ready {
-                    self.were_ready.borrow_mut().insert(id.clone());
+                    self.ready_instances.borrow_mut().insert(id.clone());
                 }
                 // Ignore failed probes and OOM kills, which a busy machine can cause.
                 let is_crash = |exit: &&synod_placement::Exit| {
                     exit.failure && matches!(exit.cause, ExitCause::Code(_) | ExitCause::Signal(_))
                 };
                 if let Some(exit) = status.exit.as_ref().filter(is_crash)
-                    && self.were_ready.borrow().contains(id)
+                    && self.ready_instances.borrow().contains(id)
                 {
                     let entry = (service.name.clone(), exit.cause.to_string());
-                    self.failed.borrow_mut().insert(id.clone(), entry);
+                    self.failed_instances.borrow_mut().insert(id.clone(), entry);
                 }
             }
         }

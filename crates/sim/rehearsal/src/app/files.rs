@@ -29,14 +29,14 @@ pub struct UserFiles {
     roots: BTreeSet<PathBuf>,
     /// Files and directories that are known to change.
     ignored: BTreeSet<PathBuf>,
-    allowed: Vec<String>,
+    allowed_paths: Vec<String>,
 }
 
 /// The size and modification time of each file at one moment.
 pub struct FileStamps {
     files: BTreeMap<PathBuf, (u64, Option<SystemTime>)>,
     /// Directories that were skipped because of [`ENTRIES_MAX`].
-    unread: BTreeSet<PathBuf>,
+    unscanned_dirs: BTreeSet<PathBuf>,
 }
 
 impl UserFiles {
@@ -51,14 +51,14 @@ impl UserFiles {
         ignored.extend(SYSTEM_DIRS.map(PathBuf::from));
         // This command's own output may be redirected to a file.
         ignored.extend(written_files(std::process::id()));
-        Self { roots, ignored, allowed: allowed.to_vec() }
+        Self { roots, ignored, allowed_paths: allowed.to_vec() }
     }
 
     pub fn scan(&self) -> FileStamps {
         let (mut files, mut entry_count) = (BTreeMap::new(), 0);
-        let mut unread: VecDeque<PathBuf> = self.roots.iter().cloned().collect();
+        let mut pending_dirs: VecDeque<PathBuf> = self.roots.iter().cloned().collect();
         while entry_count < ENTRIES_MAX
-            && let Some(dir) = unread.pop_front()
+            && let Some(dir) = pending_dirs.pop_front()
         {
             let mut entries: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().collect();
             entries.sort_by_cached_key(fs::DirEntry::file_name);
@@ -72,11 +72,11 @@ impl UserFiles {
                 if metadata.is_file() {
                     files.insert(path, (metadata.len(), metadata.modified().ok()));
                 } else if metadata.is_dir() && !path.is_symlink() && !is_tool_dir(&path) {
-                    unread.push_back(path);
+                    pending_dirs.push_back(path);
                 }
             }
         }
-        FileStamps { files, unread: unread.into_iter().collect() }
+        FileStamps { files, unscanned_dirs: pending_dirs.into_iter().collect() }
     }
 
     /// Fails if files were created, changed or removed since `before`.
@@ -86,31 +86,32 @@ impl UserFiles {
             return Ok(());
         }
         let listed = || changed.iter().take(LISTED_MAX);
-        let mut display =
+        let mut file_list =
             listed().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ");
         if changed.len() > LISTED_MAX {
-            display += &format!(" and {} more", changed.len() - LISTED_MAX);
+            file_list += &format!(" and {} more", changed.len() - LISTED_MAX);
         }
         let file_names =
             listed().map(|file| file.file_name().unwrap_or_default().to_string_lossy());
-        let allow: Vec<String> = file_names.map(|name| format!("--allow {name}")).collect();
+        let allow_flags: Vec<String> = file_names.map(|name| format!("--allow {name}")).collect();
         let message = format!(
             "rehearsal stopped: your files changed while the app ran, and were not restored: \
-             {display}. Keep a service's files in a directory that it owns (data = \"...\" in the \
+             {file_list}. Keep a service's files in a directory that it owns (data = \"...\" in the \
              manifest, and $SYNOD_DATA in the program). If they may change, or the load or \
              another program wrote them, pass {}, or allow their directory",
-            allow.join(" ")
+            allow_flags.join(" ")
         );
         Err(Failure::new(FailureKind::Denied, message).into())
     }
 
     fn changed(&self, before: &FileStamps) -> BTreeSet<PathBuf> {
-        let now = self.scan();
-        let is_unread = |dir: &Path| before.unread.contains(dir) || now.unread.contains(dir);
-        let all = before.files.keys().chain(now.files.keys());
-        let changed = all.filter(|file| before.files.get(*file) != now.files.get(*file));
-        let known = changed.filter(|file| !file.ancestors().any(is_unread));
-        known.filter(|file| !is_allowed(file, &self.allowed)).cloned().collect()
+        let after = self.scan();
+        let is_unscanned =
+            |dir: &Path| before.unscanned_dirs.contains(dir) || after.unscanned_dirs.contains(dir);
+        let all = before.files.keys().chain(after.files.keys());
+        let changed = all.filter(|file| before.files.get(*file) != after.files.get(*file));
+        let comparable = changed.filter(|file| !file.ancestors().any(is_unscanned));
+        comparable.filter(|file| !is_allowed(file, &self.allowed_paths)).cloned().collect()
     }
 }
 

@@ -96,15 +96,16 @@ impl<'a> ProcessKiller<'a> {
 
     async fn kill_instance(&self, service: &str) -> Result<bool> {
         let app = self.client.app(&self.app.name).show().await?;
-        let services = app.services.iter().filter(|known| known.name == service);
-        let mut running = services.flat_map(|known| &known.instances).filter_map(|report| {
-            let pid = report
-                .status
-                .as_ref()
-                .filter(|status| status.ready)
-                .and_then(|status| status.pid)?;
-            Some((&report.instance.id, Process::find(pid)?))
-        });
+        let services = app.services.iter().filter(|candidate| candidate.name == service);
+        let mut running =
+            services.flat_map(|candidate| &candidate.instances).filter_map(|report| {
+                let pid = report
+                    .status
+                    .as_ref()
+                    .filter(|status| status.ready)
+                    .and_then(|status| status.pid)?;
+                Some((&report.instance.id, Process::find(pid)?))
+            });
         let Some((id, process)) = running.next() else { return Ok(false) };
         // Record the kill before the exit can be observed.
         self.killed.borrow_mut().insert(id.clone());

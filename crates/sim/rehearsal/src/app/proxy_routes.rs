@@ -69,22 +69,25 @@ impl ProxyRoutes {
     pub fn rewrite_app(&self, app: &App) -> Result<App> {
         let mut rewritten = app.clone();
         for service in rewritten.services.values_mut() {
-            let fill = |text: &Template| {
+            let rewrite_template = |text: &Template| {
                 let segments = text
                     .segments
                     .iter()
                     .map(|segment| self.rewrite_segment(app, &service.name, segment));
                 Template { segments: segments.collect() }
             };
-            service.run = service.run.iter().map(fill).collect();
-            service.env =
-                service.env.iter().map(|(name, value)| (name.clone(), fill(value))).collect();
+            service.run = service.run.iter().map(rewrite_template).collect();
+            service.env = service
+                .env
+                .iter()
+                .map(|(name, value)| (name.clone(), rewrite_template(value)))
+                .collect();
             for (name, value) in self.environment(app, &service.name) {
                 service.env.entry(name).or_insert_with(|| Template::literal(&value));
             }
         }
         let mut forwards = BTreeMap::new();
-        for (index, (from, to)) in listeners(&mut rewritten).into_iter().enumerate() {
+        for (index, (from, to)) in delivery_targets(&mut rewritten).into_iter().enumerate() {
             let Some(address) = self.0.get(&(from, CallTarget::from_listener(to))) else {
                 continue;
             };
@@ -102,7 +105,7 @@ impl ProxyRoutes {
     /// Returns the service discovery variables for the caller `from`.
     pub fn environment(&self, app: &App, from: &str) -> BTreeMap<String, String> {
         let mut variables = BTreeMap::new();
-        for (service, port) in app.services.values().filter_map(first_http) {
+        for (service, port) in app.services.values().filter_map(first_http_port) {
             let target = CallTarget::Service(service.name.clone(), port.name.clone());
             let Some(address) = self.0.get(&(from.to_owned(), target)) else { continue };
             let name = variable_name(&service.name);
@@ -138,24 +141,24 @@ fn call_edges(app: &App) -> BTreeSet<(String, CallTarget)> {
     for from in app.services.keys().map(String::as_str).chain([LOAD]) {
         let others = app.services.values().filter(|service| service.name != from);
         edges.extend(
-            others.filter_map(first_http).map(|first| (from.to_owned(), make_target(first))),
+            others.filter_map(first_http_port).map(|first| (from.to_owned(), make_target(first))),
         );
     }
     let mut app_copy = app.clone();
-    let app_copy = listeners(&mut app_copy).into_iter();
+    let app_copy = delivery_targets(&mut app_copy).into_iter();
     edges.extend(app_copy.map(|(from, to)| (from, CallTarget::from_listener(to))));
     for service in app.services.values() {
         let texts = service.run.iter().chain(service.env.values());
         let targets = texts.flat_map(|text| &text.segments).filter_map(target_of);
-        let by_http = targets.map(|(target, _)| target).filter(|target| is_http(app, target));
-        edges.extend(by_http.map(|target| (service.name.clone(), target)));
+        let http_targets = targets.map(|(target, _)| target).filter(|target| is_http(app, target));
+        edges.extend(http_targets.map(|target| (service.name.clone(), target)));
     }
     edges
 }
 
 /// Returns the targets that Synod calls for subscriptions and saga steps, each with its caller name
 /// in the report.
-fn listeners(app: &mut App) -> Vec<(String, &mut Listener)> {
+fn delivery_targets(app: &mut App) -> Vec<(String, &mut Listener)> {
     let subscriptions = app.subscriptions.values_mut();
     let subscriptions = subscriptions.filter_map(|subscription| {
         Some((format!("subscription {}", subscription.name), subscription.to.as_mut()?))
@@ -191,7 +194,7 @@ fn is_http(app: &App, target: &CallTarget) -> bool {
 }
 
 /// Returns the service's first port if that is HTTP.
-fn first_http(service: &Service) -> Option<(&Service, &Port)> {
+fn first_http_port(service: &Service) -> Option<(&Service, &Port)> {
     let port = service.ports.first().filter(|port| port.protocol == Protocol::Http)?;
     Some((service, port))
 }
@@ -309,7 +312,7 @@ steps = [
         ] {
             let port = format!("way-{index}");
             let forward = format!("{port}={}", routes.0[&(from.to_owned(), target)]);
-            let expect = Listener { service: "rehearsal".into(), port, path: path.into() };
+            let expected = Listener { service: "rehearsal".into(), port, path: path.into() };
             assert_eq!(
                 (listener, forwards.contains(&forward)),
                 (&expect, true),

@@ -16,14 +16,14 @@ pub(super) const SYSTEM_DIRS: [&str; 3] = ["/dev", "/proc", "/sys"];
 pub async fn ensure_no_outside_writes(
     client: &AdminClient,
     app: &str,
-    stage: &Path,
-    allowed: &[String],
+    rehearsal_dir: &Path,
+    allowed_paths: &[String],
 ) -> Result<()> {
     let status = client.app(app).show().await?;
     let is_user_file = |file: &PathBuf| {
-        let is_elsewhere =
-            !file.starts_with(stage) && !SYSTEM_DIRS.iter().any(|dir| file.starts_with(dir));
-        is_elsewhere && !is_allowed(file, allowed)
+        let is_elsewhere = !file.starts_with(rehearsal_dir)
+            && !SYSTEM_DIRS.iter().any(|dir| file.starts_with(dir));
+        is_elsewhere && !is_allowed(file, allowed_paths)
     };
     for service in &status.services {
         let pids = service.instances.iter().filter_map(|entry| entry.status.as_ref()?.pid);
@@ -31,10 +31,10 @@ pub async fn ensure_no_outside_writes(
         let files = pids.flat_map(|pid| descendant_pids(pid).chain([pid])).flat_map(written_files);
         let files: BTreeSet<PathBuf> = files.filter(is_user_file).collect();
         let Some(file) = files.first() else { continue };
-        let (name, display) = (&service.name, file.display());
+        let (name, display_path) = (&service.name, file.display());
         let file_name = file.file_name().unwrap_or_default().to_string_lossy();
         let message = format!(
-            "{name} writes {display}, which is outside the rehearsal's copy, so the rehearsal \
+            "{name} writes {display_path}, which is outside the rehearsal's copy, so the rehearsal \
              stopped. Keep its files in a directory that it owns (data = \"...\" in \
              [service.{name}], and $SYNOD_DATA in the program), or let it write there with \
              --allow {file_name}"

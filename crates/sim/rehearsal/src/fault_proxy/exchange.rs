@@ -25,8 +25,8 @@ use crate::{
     RecordedResponse, trace,
 };
 
-const UPSTREAM: TaskKind = TaskKind::transient("rehearsal-upstream");
-const TUNNEL: TaskKind = TaskKind::transient("rehearsal-tunnel");
+const UPSTREAM_TASK: TaskKind = TaskKind::transient("rehearsal-upstream");
+const TUNNEL_TASK: TaskKind = TaskKind::transient("rehearsal-tunnel");
 
 /// Longer bodies are streamed, without faults.
 const BODY_LEN_MAX: u64 = 1 << 20;
@@ -246,11 +246,11 @@ impl<'a> CallExchange<'a> {
         if let Some(identity) = call.identity {
             let location = head.headers.get(LOCATION);
             let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
-            let is_final =
+            let is_saga_call =
                 self.edge.caller == CallerKind::Synod && !call.head.headers.contains_key("ce-id");
             let summary =
-                ResponseSummary { status: head.status, location, body: body.clone(), is_final };
-            self.proxy.compare(call.index, identity, summary);
+                ResponseSummary { status: head.status, location, body: body.clone(), is_saga_call };
+            self.proxy.compare_with_first_response(call.index, identity, summary);
         }
         // The buffered body has a known length, even if it arrived chunked.
         head.headers.remove(TRANSFER_ENCODING);
@@ -290,7 +290,7 @@ impl<'a> CallExchange<'a> {
         let mut response = self.send(upstream, request.map(ClientBody::Forwarded)).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let callee = hyper::upgrade::on(&mut response);
-            self.proxy.tasks().spawn(TUNNEL, async move {
+            self.proxy.tasks().spawn(TUNNEL_TASK, async move {
                 let (Ok(caller), Ok(callee)) = tokio::join!(caller, callee) else { return };
                 let (mut caller, mut callee) = (TokioIo::new(caller), TokioIo::new(callee));
                 // Either side may close or reset the connection.
@@ -311,7 +311,7 @@ impl<'a> CallExchange<'a> {
         request.headers_mut().insert(HOST, host);
         let stream = TcpStream::connect(upstream.address).await.map_err(|_| NoResponseError)?;
         let _ = stream.set_nodelay(true);
-        let connection = HttpConnection::open(Box::new(stream), self.proxy.tasks(), UPSTREAM);
+        let connection = HttpConnection::open(Box::new(stream), self.proxy.tasks(), UPSTREAM_TASK);
         let mut connection = connection.await.map_err(|_| NoResponseError)?;
         let mut response = connection.send(request).await.map_err(|_| NoResponseError)?;
         strip_hop_headers(response.headers_mut());
