@@ -17,8 +17,8 @@ use synod_replica::{
 use synod_world::message_label;
 
 /// The diagram column that all clients share.
-const CLIENTS: NodeId = 1_000;
-const MEMBER: NodeId = 1;
+const CLIENTS_NODE: NodeId = 1_000;
+const MEMBER_NODE: NodeId = 1;
 
 /// The result of replaying a flight recording.
 #[derive(Clone, Debug, Serialize)]
@@ -35,8 +35,8 @@ pub struct FlightReplay {
 
 /// Replays a recording, or only traces its inputs if it is truncated.
 pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
-    let (fresh, _) = recording.opened_with();
-    let id = fresh.identity.member;
+    let (bootstrap, _) = recording.opened_with();
+    let id = bootstrap.identity.member;
     let steps = recording.steps().len();
     let mut builder = FlightTraceBuilder::new(id);
     if !recording.is_replayable() {
@@ -54,11 +54,11 @@ pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
             trace: builder.finish(),
         };
     }
-    let mut done = 0;
+    let mut completed_steps = 0;
     let replayed = catch_unwind(AssertUnwindSafe(|| {
         recording.replay(|replica, step, outputs| {
             builder.record_step(step, Some((replica.status(), outputs)));
-            done += 1;
+            completed_steps += 1;
         })
     }));
     let problem = match replayed {
@@ -69,13 +69,17 @@ pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
             divergence.step + 1
         )),
         Ok(Err(error)) => Some(format!("failed to open the replica: {error}")),
-        Err(_) => Some(format!("step {} of {steps} panics", done + 1)),
+        Err(_) => Some(format!("step {} of {steps} panics", completed_steps + 1)),
     };
     let is_good = problem.is_none();
     let verdict = match problem {
         None => format!("n{id}: all {steps} steps replayed identically"),
         Some(problem) => {
-            builder.push_event(MEMBER, None, TraceEventKind::Violation { label: problem.clone() });
+            builder.push_event(
+                MEMBER_NODE,
+                None,
+                TraceEventKind::Violation { label: problem.clone() },
+            );
             format!("n{id}: {problem}")
         }
     };
@@ -87,7 +91,7 @@ struct FlightTraceBuilder {
     now: Time,
     id: MemberId,
     peers: BTreeMap<MemberId, NodeId>,
-    sent: BTreeMap<(NodeId, NodeId), u64>,
+    sent_counts: BTreeMap<(NodeId, NodeId), u64>,
     status: Option<RaftStatus>,
 }
 
@@ -98,7 +102,7 @@ impl FlightTraceBuilder {
             now: Time::ZERO,
             id,
             peers: BTreeMap::new(),
-            sent: BTreeMap::new(),
+            sent_counts: BTreeMap::new(),
             status: None,
         }
     }
@@ -114,13 +118,14 @@ impl FlightTraceBuilder {
         id
     }
 
-    fn peer(&mut self, member: MemberId) -> NodeId {
-        let next = MEMBER + 1 + NodeId::try_from(self.peers.len()).expect("peer count fits NodeId");
+    fn peer_node(&mut self, member: MemberId) -> NodeId {
+        let next =
+            MEMBER_NODE + 1 + NodeId::try_from(self.peers.len()).expect("peer count fits NodeId");
         *self.peers.entry(member).or_insert(next)
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, cause: Option<EventId>, label: String) -> EventId {
-        let number = self.sent.entry((from, to)).or_default();
+        let number = self.sent_counts.entry((from, to)).or_default();
         let message = MessageKey { from, to, number: *number };
         *number += 1;
         self.push_event(from, cause, TraceEventKind::Sent { to, message, label })
@@ -128,11 +133,11 @@ impl FlightTraceBuilder {
 
     /// Records an incoming message. Its send time is unknown, so it is shown as sent on arrival.
     fn receive(&mut self, from: NodeId, label: &str) -> EventId {
-        let sent = self.send(from, MEMBER, None, label.to_owned());
-        let number = self.sent[&(from, MEMBER)] - 1;
-        let message = MessageKey { from, to: MEMBER, number };
+        let sent = self.send(from, MEMBER_NODE, None, label.to_owned());
+        let number = self.sent_counts[&(from, MEMBER_NODE)] - 1;
+        let message = MessageKey { from, to: MEMBER_NODE, number };
         self.push_event(
-            MEMBER,
+            MEMBER_NODE,
             Some(sent),
             TraceEventKind::Delivered { message, label: label.to_owned() },
         )
@@ -147,7 +152,7 @@ impl FlightTraceBuilder {
         self.now = step.flushed_at;
         let Some((status, outputs)) = result else { return };
         for label in status_changes(self.status.as_ref(), &status) {
-            self.push_event(MEMBER, cause, TraceEventKind::State { label });
+            self.push_event(MEMBER_NODE, cause, TraceEventKind::State { label });
         }
         self.status = Some(status);
         for output in outputs {
@@ -159,31 +164,31 @@ impl FlightTraceBuilder {
         let request = match input {
             ReplicaInput::DiskDone { lane, ticket } => {
                 let label = format!("{} {ticket} durable", lane_name(*lane));
-                return self.push_event(MEMBER, None, TraceEventKind::Disk { label });
+                return self.push_event(MEMBER_NODE, None, TraceEventKind::Disk { label });
             }
             ReplicaInput::DiskFailed { reason } => {
                 let label = format!("disk failed: {reason}");
-                return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
+                return self.push_event(MEMBER_NODE, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::LogFull => {
                 let label = "no space for the log".to_owned();
-                return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
+                return self.push_event(MEMBER_NODE, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::SnapshotFailed { ticket, failure } => {
                 let label = format!("snapshot {ticket} failed: {}", failure.reason);
-                return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
+                return self.push_event(MEMBER_NODE, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::DiskRead { ticket, .. } => {
                 let label = format!("read {ticket} done");
-                return self.push_event(MEMBER, None, TraceEventKind::Disk { label });
+                return self.push_event(MEMBER_NODE, None, TraceEventKind::Disk { label });
             }
             ReplicaInput::Receive { from, message } => {
-                let from = self.peer(*from);
+                let from = self.peer_node(*from);
                 return self.receive(from, &message_label(message));
             }
             ReplicaInput::Timeout => {
                 return self.push_event(
-                    MEMBER,
+                    MEMBER_NODE,
                     None,
                     TraceEventKind::Timer { label: "timeout".to_owned() },
                 );
@@ -202,19 +207,19 @@ impl FlightTraceBuilder {
             ReplicaInput::WatchCredit { .. } => "watch credit",
             ReplicaInput::WatchOpen { .. } => "watch",
         };
-        self.receive(CLIENTS, request)
+        self.receive(CLIENTS_NODE, request)
     }
 
     fn record_output(&mut self, output: &ReplicaOutput, cause: Option<EventId>) {
         let label = match output {
             ReplicaOutput::Disk(job) => {
                 let label = format!("{} {} starts", lane_name(job.lane), job.ticket);
-                self.push_event(MEMBER, cause, TraceEventKind::Disk { label });
+                self.push_event(MEMBER_NODE, cause, TraceEventKind::Disk { label });
                 return;
             }
             ReplicaOutput::DiskRead { ticket, .. } => {
                 self.push_event(
-                    MEMBER,
+                    MEMBER_NODE,
                     cause,
                     TraceEventKind::Disk { label: format!("read {ticket} starts") },
                 );
@@ -225,15 +230,15 @@ impl FlightTraceBuilder {
             }
             ReplicaOutput::Halt { reason } => {
                 self.push_event(
-                    MEMBER,
+                    MEMBER_NODE,
                     cause,
                     TraceEventKind::Fault { label: format!("halt: {reason}") },
                 );
                 return;
             }
             ReplicaOutput::Send { to, message, .. } => {
-                let to = self.peer(*to);
-                self.send(MEMBER, to, cause, message_label(message));
+                let to = self.peer_node(*to);
+                self.send(MEMBER_NODE, to, cause, message_label(message));
                 return;
             }
             ReplicaOutput::Reply { result: Ok(_), .. } => "response".to_owned(),
@@ -244,14 +249,14 @@ impl FlightTraceBuilder {
             }
             ReplicaOutput::WatchEnded { error, .. } => format!("watch ends: {error}"),
         };
-        self.send(MEMBER, CLIENTS, cause, label);
+        self.send(MEMBER_NODE, CLIENTS_NODE, cause, label);
     }
 
     fn finish(mut self) -> Trace {
-        self.trace.nodes = vec![(MEMBER, format!("n{}", self.id))];
+        self.trace.nodes = vec![(MEMBER_NODE, format!("n{}", self.id))];
         let peers = self.peers.iter().map(|(member, node)| (*node, format!("n{member}")));
         self.trace.nodes.extend(peers);
-        self.trace.nodes.push((CLIENTS, "clients".to_owned()));
+        self.trace.nodes.push((CLIENTS_NODE, "clients".to_owned()));
         self.trace
     }
 }
@@ -264,23 +269,23 @@ fn lane_name(lane: DiskLane) -> &'static str {
 }
 
 /// Describes the changes in term, vote, role and commit index.
-fn status_changes(before: Option<&RaftStatus>, now: &RaftStatus) -> Vec<String> {
+fn status_changes(before: Option<&RaftStatus>, after: &RaftStatus) -> Vec<String> {
     let mut changes = Vec::new();
-    if before.is_none_or(|before| (before.term, before.vote) != (now.term, now.vote)) {
-        let vote = now.vote.map(|vote| format!(" vote n{vote}")).unwrap_or_default();
-        changes.push(format!("term {}{vote}", now.term));
+    if before.is_none_or(|before| (before.term, before.vote) != (after.term, after.vote)) {
+        let vote = after.vote.map(|vote| format!(" vote n{vote}")).unwrap_or_default();
+        changes.push(format!("term {}{vote}", after.term));
     }
-    if before.is_none_or(|before| (before.term, before.role) != (now.term, now.role)) {
-        let role = match now.role {
+    if before.is_none_or(|before| (before.term, before.role) != (after.term, after.role)) {
+        let role = match after.role {
             RaftRole::Candidate => "candidate",
             RaftRole::Follower => "follower",
             RaftRole::Leader => "leader",
             RaftRole::PreCandidate => "pre-candidate",
         };
-        changes.push(format!("{role} t{}", now.term));
+        changes.push(format!("{role} t{}", after.term));
     }
-    if before.is_none_or(|before| before.commit != now.commit) {
-        changes.push(format!("commit {}", now.commit));
+    if before.is_none_or(|before| before.commit != after.commit) {
+        changes.push(format!("commit {}", after.commit));
     }
     changes
 }
@@ -319,10 +324,11 @@ mod tests {
         let (options, seed) = (ReplicaOptions::default(), 7);
         let member = MemberId::new(1);
         let identity = StoreIdentity { cluster: ClusterId::new(5), member };
-        let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
+        let bootstrap = BootstrapConfig { identity, membership: Membership::new([member]) };
         let mut now = Time::ZERO;
-        let mut recorder = FlightRecorder::new(bytes_max, now, &options, &fresh, seed, &EmptyImage);
-        let opened = Replica::open(now, options, fresh, seed, &EmptyImage);
+        let mut recorder =
+            FlightRecorder::new(bytes_max, now, &options, &bootstrap, seed, &EmptyImage);
+        let opened = Replica::open(now, options, bootstrap, seed, &EmptyImage);
         let (mut replica, mut outputs) = opened.expect("an empty directory opens");
         recorder.record_open(now, &replica, &outputs);
         for _ in 0..30 {

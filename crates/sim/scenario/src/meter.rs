@@ -15,7 +15,7 @@ pub struct ScenarioMeter {
     /// In order of election.
     pub leaders: Vec<LeaderChange>,
     /// The revision and time of each acknowledged write.
-    pub(crate) acknowledged: Vec<(u64, u64)>,
+    pub(crate) acked_writes: Vec<(u64, u64)>,
     newest_revision: u64,
 }
 
@@ -25,7 +25,7 @@ pub struct MeasuredCall {
     pub(crate) invoked_us: u64,
     /// The newest acknowledged revision when the call was invoked.
     pub(crate) acked_revision: u64,
-    pub end: Option<CallCompletion>,
+    pub completion: Option<CallCompletion>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl ScenarioMeter {
             oracles: Oracles::new(script),
             calls: vec![None; script.calls.len()],
             leaders: Vec::new(),
-            acknowledged: Vec::new(),
+            acked_writes: Vec::new(),
             newest_revision: 0,
         }
     }
@@ -95,7 +95,7 @@ impl ScenarioMeter {
                 kind,
                 invoked_us: at_us,
                 acked_revision: self.newest_revision,
-                end: None,
+                completion: None,
             });
         }
     }
@@ -113,9 +113,9 @@ impl ScenarioMeter {
             | CallOutcome::Records { .. }
             | CallOutcome::Unknown => None,
         };
-        call.end = Some(CallCompletion { at_us, revision });
+        call.completion = Some(CallCompletion { at_us, revision });
         if let (CallKind::Put, Some(revision)) = (call.kind, revision) {
-            self.acknowledged.push((revision, at_us));
+            self.acked_writes.push((revision, at_us));
             self.newest_revision = self.newest_revision.max(revision);
         }
     }

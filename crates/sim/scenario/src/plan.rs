@@ -49,15 +49,15 @@ pub struct Workload {
     pub(crate) keys: u32,
     pub(crate) timeout_us: u64,
     /// Relative weight of puts. The next two fields weight the reads.
-    pub(crate) puts: u64,
-    pub(crate) gets: u64,
-    pub(crate) local_gets: u64,
+    pub(crate) put_weight: u64,
+    pub(crate) get_weight: u64,
+    pub(crate) serializable_get_weight: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScenarioFault {
     pub at_us: u64,
-    pub(crate) for_us: u64,
+    pub(crate) duration_us: u64,
     pub kind: ScenarioFaultKind,
 }
 
@@ -101,13 +101,13 @@ impl Scenario {
     }
 
     pub(crate) fn members_of(&self, zone: usize) -> impl Iterator<Item = u32> {
-        let before: u32 = self.zones[..zone].iter().map(|zone| zone.members).sum();
-        before + 1..=before + self.zones[zone].members
+        let earlier_count: u32 = self.zones[..zone].iter().map(|zone| zone.members).sum();
+        earlier_count + 1..=earlier_count + self.zones[zone].members
     }
 
     pub(crate) fn clients_of(&self, zone: usize) -> std::ops::Range<u32> {
-        let before: u32 = self.zones[..zone].iter().map(|zone| zone.clients).sum();
-        before..before + self.zones[zone].clients
+        let earlier_count: u32 = self.zones[..zone].iter().map(|zone| zone.clients).sum();
+        earlier_count..earlier_count + self.zones[zone].clients
     }
 
     pub fn members(&self) -> u32 {
@@ -119,23 +119,23 @@ impl Scenario {
     }
 }
 
-fn read_scenario(keys: ScenarioTable<'_>) -> Scenario {
-    let name = keys.string("scenario").map_or_else(|| "scenario".to_owned(), |name| name.value);
-    let seed = keys.number("seed", 0..u64::MAX).unwrap_or(1);
-    let duration_us = keys.micros("duration").unwrap_or(30 * SECOND);
-    let unavailable_after_us = keys.micros("unavailable-after").unwrap_or(SECOND / 2);
+fn read_scenario(table: ScenarioTable<'_>) -> Scenario {
+    let name = table.string("scenario").map_or_else(|| "scenario".to_owned(), |name| name.value);
+    let seed = table.number("seed", 0..u64::MAX).unwrap_or(1);
+    let duration_us = table.micros("duration").unwrap_or(30 * SECOND);
+    let unavailable_after_us = table.micros("unavailable-after").unwrap_or(SECOND / 2);
     if duration_us < SECOND {
-        keys.report("duration", "must be at least 1s", None);
+        table.report("duration", "must be at least 1s", None);
     }
-    let (zones, zone_delay_us) = read_zones(&keys);
-    let network = OptionalTable::new(&keys, "network");
+    let (zones, zone_delay_us) = read_zones(&table);
+    let network = OptionalTable::new(&table, "network");
     let (delay_us, jitter_us) = (network.micros("delay", 200), network.micros("jitter", 50));
     let loss_ppm = network.number("loss-ppm", 0..1_000_000, 0);
     network.finish();
-    let disk = OptionalTable::new(&keys, "disk");
+    let disk = OptionalTable::new(&table, "disk");
     let sync_us = disk.micros("sync", 500);
     disk.finish();
-    let cluster = OptionalTable::new(&keys, "cluster");
+    let cluster = OptionalTable::new(&table, "cluster");
     let election_timeout_us = cluster.micros("election-timeout", SECOND);
     let heartbeat_us = cluster.micros("heartbeat", SECOND / 10);
     if heartbeat_us == 0 || heartbeat_us * 2 > election_timeout_us {
@@ -144,8 +144,8 @@ fn read_scenario(keys: ScenarioTable<'_>) -> Scenario {
         cluster.report("heartbeat", message, Some(help));
     }
     cluster.finish();
-    let workload = read_workload(&keys, duration_us, unavailable_after_us);
-    let mut faults: Vec<ScenarioFault> = keys
+    let workload = read_workload(&table, duration_us, unavailable_after_us);
+    let mut faults: Vec<ScenarioFault> = table
         .tables("fault")
         .into_iter()
         .filter_map(|fault| read_fault(fault, &zones, duration_us))
@@ -167,42 +167,42 @@ fn read_scenario(keys: ScenarioTable<'_>) -> Scenario {
         workload,
         faults,
     };
-    keys.finish();
+    table.finish();
     scenario
 }
 
 struct OptionalTable<'s>(Option<ScenarioTable<'s>>);
 
 impl<'s> OptionalTable<'s> {
-    fn new(keys: &ScenarioTable<'s>, name: &'static str) -> Self {
-        Self(keys.table(name))
+    fn new(table: &ScenarioTable<'s>, name: &'static str) -> Self {
+        Self(table.table(name))
     }
 
     fn micros(&self, key: &'static str, default: u64) -> u64 {
-        self.0.as_ref().and_then(|keys| keys.micros(key)).unwrap_or(default)
+        self.0.as_ref().and_then(|table| table.micros(key)).unwrap_or(default)
     }
 
     fn number(&self, key: &'static str, range: std::ops::Range<u64>, default: u64) -> u64 {
-        self.0.as_ref().and_then(|keys| keys.number(key, range)).unwrap_or(default)
+        self.0.as_ref().and_then(|table| table.number(key, range)).unwrap_or(default)
     }
 
     fn report(&self, key: &'static str, message: impl Into<String>, help: Option<&str>) {
-        if let Some(keys) = &self.0 {
-            keys.report(key, message, help);
+        if let Some(table) = &self.0 {
+            table.report(key, message, help);
         }
     }
 
     fn finish(self) {
-        if let Some(keys) = self.0 {
-            keys.finish();
+        if let Some(table) = self.0 {
+            table.finish();
         }
     }
 }
 
-fn read_zones(keys: &ScenarioTable<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
+fn read_zones(table: &ScenarioTable<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
     let mut zones = Vec::new();
     let mut delays = Vec::new();
-    for (name, zone) in keys.named_tables("zone") {
+    for (name, zone) in table.named_tables("zone") {
         if name.value == "leader" || is_member_name(&name.value) {
             let message = format!(
                 "a zone cannot be called {:?}: the name is reserved for fault targets",
@@ -222,18 +222,22 @@ fn read_zones(keys: &ScenarioTable<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
     let (members, clients) = (total(|zone| zone.members), total(|zone| zone.clients));
     if !(1..=MEMBERS_MAX).contains(&members) {
         let message = format!("the zones must have 1 to {MEMBERS_MAX} members, found {members}");
-        keys.report("zone", message, Some("write [zone.NAME] with members = 3, for example"));
+        table.report("zone", message, Some("write [zone.NAME] with members = 3, for example"));
     }
     if !(1..=CLIENTS_MAX).contains(&clients) {
         let message = format!("the zones must have 1 to {CLIENTS_MAX} clients, found {clients}");
-        keys.report("zone", message, Some("write clients = 4 in a zone, for example"));
+        table.report("zone", message, Some("write clients = 4 in a zone, for example"));
     }
     let mut delay_us = vec![vec![0; zones.len()]; zones.len()];
     let mut explicit: BTreeSet<(usize, usize)> = BTreeSet::new();
     for (from, delays) in delays.iter().enumerate() {
         for (name, micros) in delays {
             let Some(to) = zones.iter().position(|zone| zone.name == name.value) else {
-                keys.report_unknown_name(name, "zone", zones.iter().map(|zone| zone.name.as_str()));
+                table.report_unknown_name(
+                    name,
+                    "zone",
+                    zones.iter().map(|zone| zone.name.as_str()),
+                );
                 continue;
             };
             explicit.insert((from, to));
@@ -248,21 +252,21 @@ fn read_zones(keys: &ScenarioTable<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
 }
 
 fn read_workload(
-    keys: &ScenarioTable<'_>,
+    table: &ScenarioTable<'_>,
     duration_us: u64,
     unavailable_after_us: u64,
 ) -> Workload {
-    let section = OptionalTable::new(keys, "workload");
+    let section = OptionalTable::new(table, "workload");
     let workload = Workload {
         rate: section.number("rate", 1..100_001, 100),
         keys: u32::try_from(section.number("keys", 1..10_001, 16)).unwrap_or(16),
         timeout_us: section.micros("timeout", 3 * SECOND).max(1_000),
-        puts: section.number("put", 0..1_001, 50),
-        gets: section.number("get", 0..1_001, 40),
-        local_gets: section.number("get-serializable", 0..1_001, 10),
+        put_weight: section.number("put", 0..1_001, 50),
+        get_weight: section.number("get", 0..1_001, 40),
+        serializable_get_weight: section.number("get-serializable", 0..1_001, 10),
     };
-    let shares = workload.puts + workload.gets + workload.local_gets;
-    if shares == 0 {
+    let total_weight = workload.put_weight + workload.get_weight + workload.serializable_get_weight;
+    if total_weight == 0 {
         section.report("put", "put, get and get-serializable cannot all be 0", None);
     }
     let calls = workload.rate * (duration_us / 1_000).max(1) / 1_000;
@@ -273,9 +277,9 @@ fn read_workload(
     // An outage can be distinguished from a random gap only if calls are much more frequent than
     // the threshold.
     let puts_per_outage =
-        unavailable_after_us * workload.rate * workload.puts / (shares.max(1) * SECOND);
-    if workload.puts > 0 && puts_per_outage < 5 {
-        keys.report(
+        unavailable_after_us * workload.rate * workload.put_weight / (total_weight.max(1) * SECOND);
+    if workload.put_weight > 0 && puts_per_outage < 5 {
+        table.report(
             "unavailable-after",
             "is too short for this workload: it must hold at least 5 puts on average",
             Some("raise it, or the workload's rate or share of puts"),
@@ -319,7 +323,7 @@ fn read_fault(fault: ScenarioTable<'_>, zones: &[Zone], duration_us: u64) -> Opt
             None
         }
     };
-    let parsed = ScenarioFault { at_us: at_us?, for_us: for_us?, kind: kind? };
+    let parsed = ScenarioFault { at_us: at_us?, duration_us: for_us?, kind: kind? };
     fault.finish();
     Some(parsed)
 }

@@ -270,8 +270,8 @@ impl<'s> ScenarioTable<'s> {
                 self.reader.report(&span, &path, "must be a table", None);
                 continue;
             }
-            let keys = self.child(item, path.clone(), span.clone());
-            tables.push((LocatedValue { value: name.to_owned(), path, span }, keys));
+            let table = self.child(item, path.clone(), span.clone());
+            tables.push((LocatedValue { value: name.to_owned(), path, span }, table));
         }
         tables
     }

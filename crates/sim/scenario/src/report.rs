@@ -132,7 +132,7 @@ fn call_rows(scenario: &Scenario, script: &Script, meter: &ScenarioMeter) -> Vec
             let latencies: Vec<u64> = zone_calls
                 .iter()
                 .filter_map(|(due_us, measured)| {
-                    let end = measured.end.filter(|end| end.revision.is_some())?;
+                    let end = measured.completion.filter(|end| end.revision.is_some())?;
                     Some(end.at_us.saturating_sub(*due_us))
                 })
                 .filter(|latency_us| *latency_us <= scenario.workload.timeout_us)
@@ -171,7 +171,7 @@ fn unavailability(scenario: &Scenario, meter: &ScenarioMeter, kind: CallKind) ->
     if calls().next().is_none() {
         return Unavailability::default();
     }
-    let ends = calls().filter_map(|call| call.end).filter(|end| end.revision.is_some());
+    let ends = calls().filter_map(|call| call.completion).filter(|end| end.revision.is_some());
     let mut successes: Vec<u64> =
         ends.map(|end| end.at_us).filter(|at| *at < scenario.duration_us).collect();
     successes.sort_unstable();
@@ -211,26 +211,31 @@ fn leader_rows(scenario: &Scenario, meter: &ScenarioMeter) -> Vec<LeaderRow> {
 
 fn staleness(meter: &ScenarioMeter) -> Staleness {
     // Pair each revision with the earliest time at which it or a newer one was acknowledged.
-    let mut known = meter.acknowledged.clone();
-    known.sort_unstable();
+    let mut ack_times = meter.acked_writes.clone();
+    ack_times.sort_unstable();
     let mut earliest = u64::MAX;
-    for (_, since) in known.iter_mut().rev() {
-        earliest = earliest.min(*since);
-        *since = earliest;
+    for (_, acked_at_us) in ack_times.iter_mut().rev() {
+        earliest = earliest.min(*acked_at_us);
+        *acked_at_us = earliest;
     }
     let mut staleness = Staleness::default();
     let mut ages = Vec::new();
     for call in meter.calls.iter().flatten() {
-        let seen = call.end.and_then(|end| end.revision);
-        let (CallKind::GetSerializable, Some(seen)) = (call.kind, seen) else { continue };
+        let read_revision = call.completion.and_then(|end| end.revision);
+        let (CallKind::GetSerializable, Some(read_revision)) = (call.kind, read_revision) else {
+            continue;
+        };
         staleness.reads += 1;
-        if seen < call.acked_revision {
+        if read_revision < call.acked_revision {
             staleness.stale += 1;
             staleness.age_revisions_max =
-                staleness.age_revisions_max.max(call.acked_revision - seen);
-            let missed = known.partition_point(|(revision, _)| *revision <= seen);
-            let since = known.get(missed).map_or(call.invoked_us, |(_, since)| *since);
-            ages.push(call.invoked_us.saturating_sub(since));
+                staleness.age_revisions_max.max(call.acked_revision - read_revision);
+            let first_missed_index =
+                ack_times.partition_point(|(revision, _)| *revision <= read_revision);
+            let acked_at_us = ack_times
+                .get(first_missed_index)
+                .map_or(call.invoked_us, |(_, acked_at_us)| *acked_at_us);
+            ages.push(call.invoked_us.saturating_sub(acked_at_us));
         }
     }
     staleness.age_us = percentiles(ages);
@@ -264,7 +269,7 @@ mod tests {
             meter.calls.iter_mut().zip(calls.iter().copied())
         {
             let end = Some(CallCompletion { at_us, revision });
-            *slot = Some(MeasuredCall { kind, invoked_us, acked_revision, end });
+            *slot = Some(MeasuredCall { kind, invoked_us, acked_revision, completion: end });
         }
         meter
     }
@@ -279,19 +284,23 @@ mod tests {
         let found = unavailability(&scenario(), &meter(&calls), CallKind::Put);
         assert_eq!((found.longest_us, found.total_us), (second(3), second(3)));
         assert_eq!(found.outages, [Outage { from_us: second(4), until_us: second(7) }]);
-        let none = unavailability(&scenario(), &meter(&[put(5, None)]), CallKind::Put);
-        assert_eq!(none.total_us, second(10), "without a success the whole run is an outage");
+        let without_success = unavailability(&scenario(), &meter(&[put(5, None)]), CallKind::Put);
+        assert_eq!(
+            without_success.total_us,
+            second(10),
+            "without a success the whole run is an outage"
+        );
         let without_calls = unavailability(&scenario(), &meter(&calls), CallKind::Get);
         assert_eq!(without_calls.total_us, 0, "a call kind that is never used has no outage");
     }
 
     #[test]
     fn stale_read_age_starts_at_first_missed_write() {
-        let read = |at, seen, acked_revision| {
-            (CallKind::GetSerializable, at, at + 5, Some(seen), acked_revision)
+        let read = |at, read_revision, acked_revision| {
+            (CallKind::GetSerializable, at, at + 5, Some(read_revision), acked_revision)
         };
         let mut meter = meter(&[read(1_000, 7, 7), read(1_000, 4, 7), read(1_000, 6, 7)]);
-        meter.acknowledged = vec![(4, 100), (7, 300), (6, 500), (5, 600)];
+        meter.acked_writes = vec![(4, 100), (7, 300), (6, 500), (5, 600)];
         let found = staleness(&meter);
         assert_eq!((found.reads, found.stale, found.age_revisions_max), (3, 2, 3));
         // Revision 7 was acknowledged at 300, so any older read is stale from then on.

@@ -36,8 +36,8 @@ pub fn compile(
             true => leader_at(&truncated(&script, at_us), fault.at_us),
             false => None,
         };
-        let faults = faults(scenario, fault, leader_id);
-        script.faults.extend(faults.into_iter().map(|what| Timed { at_us, item: what }));
+        let faults = compile_fault(scenario, fault, leader_id);
+        script.faults.extend(faults.into_iter().map(|item| Timed { at_us, item }));
     }
     script
 }
@@ -109,26 +109,29 @@ fn script_without_faults(scenario: &Scenario) -> Script {
 
 fn calls(scenario: &Scenario) -> Vec<Timed<ClientCall>> {
     let workload = &scenario.workload;
-    let shares = workload.puts + workload.gets + workload.local_gets;
-    let gap_us = u64::from(scenario.clients()) * 1_000_000 / workload.rate;
+    let total_weight = workload.put_weight + workload.get_weight + workload.serializable_get_weight;
+    let mean_gap_us = u64::from(scenario.clients()) * 1_000_000 / workload.rate;
     let mut rng = Xoshiro256::new(scenario.seed);
     let mut serial = 0;
     let mut calls = Vec::new();
     for client in 0..scenario.clients() {
         let mut rng = rng.fork(client.into());
-        let mut at_us = rng.below(gap_us.max(1));
+        let mut at_us = rng.below(mean_gap_us.max(1));
         while at_us < scenario.duration_us {
             let key = u32::try_from(rng.below(workload.keys.into())).expect("key fits u32");
-            let drawn = rng.below(shares.max(1));
-            let call = if drawn < workload.puts {
+            let sample = rng.below(total_weight.max(1));
+            let call = if sample < workload.put_weight {
                 serial += 1;
                 StoreCall::Put { key, serial }
             } else {
-                StoreCall::Get { key, linearizable: drawn < workload.puts + workload.gets }
+                StoreCall::Get {
+                    key,
+                    linearizable: sample < workload.put_weight + workload.get_weight,
+                }
             };
             let client_call = ClientCall { client, call, retries: false };
             calls.push(Timed { at_us: scenario.warm_up_us() + at_us, item: client_call });
-            at_us += exponential(&mut rng, gap_us).max(1);
+            at_us += exponential(&mut rng, mean_gap_us).max(1);
         }
     }
     calls.sort_by_key(|call| call.at_us);
@@ -156,23 +159,27 @@ impl ScenarioFault {
     }
 }
 
-fn faults(scenario: &Scenario, fault: &ScenarioFault, leader: Option<u32>) -> Vec<Fault> {
-    let for_us = fault.for_us;
+fn compile_fault(scenario: &Scenario, fault: &ScenarioFault, leader: Option<u32>) -> Vec<Fault> {
+    let for_us = fault.duration_us;
     match &fault.kind {
         ScenarioFaultKind::Crash(targets) => {
             let crash =
                 |member| Fault::Crash { member, keep: CrashRetention::Nothing, down_us: for_us };
-            members(scenario, targets, leader).into_iter().map(crash).collect()
+            resolve_targets(scenario, targets, leader).into_iter().map(crash).collect()
         }
         ScenarioFaultKind::Pause(targets) => {
             let pause = |member| Fault::Pause { member, for_us };
-            members(scenario, targets, leader).into_iter().map(pause).collect()
+            resolve_targets(scenario, targets, leader).into_iter().map(pause).collect()
         }
         ScenarioFaultKind::Partition(groups) => partition(scenario, groups, leader, for_us),
     }
 }
 
-fn members(scenario: &Scenario, targets: &[FaultTarget], leader: Option<u32>) -> BTreeSet<u32> {
+fn resolve_targets(
+    scenario: &Scenario,
+    targets: &[FaultTarget],
+    leader: Option<u32>,
+) -> BTreeSet<u32> {
     let mut members = BTreeSet::new();
     for target in targets {
         match target {
@@ -193,7 +200,7 @@ fn partition(
     for_us: u64,
 ) -> Vec<Fault> {
     let member_groups: Vec<BTreeSet<u32>> =
-        groups.iter().map(|group| members(scenario, group, leader)).collect();
+        groups.iter().map(|group| resolve_targets(scenario, group, leader)).collect();
     let group_of_member =
         |member: u32| member_groups.iter().position(|group| group.contains(&member));
     let group_of_zone =
