@@ -53,7 +53,7 @@ pub(crate) fn run(options: &TortureArgs, seed: u64) -> anyhow::Result<ExitCode> 
                 dir,
                 deadline,
                 next_seed: AtomicU64::new(seed),
-                seen: Mutex::default(),
+                seen_violations: Mutex::default(),
             }
             .run()?
         }
@@ -73,8 +73,9 @@ fn replay(synod: &Path, dir: &Path, file: &Path) -> anyhow::Result<bool> {
         "--apps needs namespaces for processes and the network: run it as root"
     );
     let round_dir = dir.join(file.file_stem().context("--steps must name a file")?);
-    let round_dir =
-        (0..).map(|count| round_dir.with_extension(count.to_string())).find(|free| !free.exists());
+    let round_dir = (0..)
+        .map(|count| round_dir.with_extension(count.to_string()))
+        .find(|candidate| !candidate.exists());
     let round_dir = round_dir.expect("the iterator is infinite");
     sandbox::exit_on_interrupt()?;
     let violations = round::run(synod, &round_dir, &steps)?;
@@ -96,18 +97,18 @@ struct SeedSearch {
     dir: PathBuf,
     deadline: Instant,
     next_seed: AtomicU64,
-    seen: Mutex<BTreeSet<RuleViolation>>,
+    seen_violations: Mutex<BTreeSet<RuleViolation>>,
 }
 
 impl SeedSearch {
     fn run(&self) -> anyhow::Result<bool> {
-        let first = self.next_seed.load(Ordering::Relaxed);
-        let count = WORKERS_PER_CORE * std::thread::available_parallelism()?.get();
-        println!("seeds from {first}, {count} at a time");
+        let first_seed = self.next_seed.load(Ordering::Relaxed);
+        let worker_count = WORKERS_PER_CORE * std::thread::available_parallelism()?.get();
+        println!("seeds from {first_seed}, {worker_count} at a time");
         let (failures, to_shrink) = mpsc::channel();
         std::thread::scope(|scope| {
-            let spawn_worker = |failures| scope.spawn(move || self.run_worker(&failures));
-            let workers: Vec<_> = std::iter::repeat_n(failures, count).map(spawn_worker).collect();
+            let worker = |failures| scope.spawn(move || self.run_worker(&failures));
+            let workers: Vec<_> = std::iter::repeat_n(failures, worker_count).map(worker).collect();
             // Shrink failures here while the workers continue.
             for (number, (seed, violation)) in to_shrink.into_iter().enumerate() {
                 self.shrink_and_report(
@@ -117,14 +118,12 @@ impl SeedSearch {
                     &generator::steps(seed),
                 )?;
             }
-            workers
-                .into_iter()
-                .try_for_each(|spawn_worker| spawn_worker.join().expect("worker panicked"))
+            workers.into_iter().try_for_each(|worker| worker.join().expect("worker panicked"))
         })?;
-        let known = self.seen.lock().expect("worker panicked");
-        let rounds = self.next_seed.load(Ordering::Relaxed) - first;
-        println!("{rounds} rounds, {} distinct violations", known.len());
-        Ok(!known.is_empty())
+        let violations = self.seen_violations.lock().expect("worker panicked");
+        let rounds = self.next_seed.load(Ordering::Relaxed) - first_seed;
+        println!("{rounds} rounds, {} distinct violations", violations.len());
+        Ok(!violations.is_empty())
     }
 
     fn seed_dir(&self, seed: u64) -> PathBuf {
@@ -140,7 +139,7 @@ impl SeedSearch {
             let steps = generator::steps(seed);
             let mut violations = self.run_round(&dir, "all", &steps)?;
             violations.retain(|violation| {
-                self.seen.lock().expect("worker panicked").insert(violation.clone())
+                self.seen_violations.lock().expect("worker panicked").insert(violation.clone())
             });
             if violations.is_empty() {
                 fs::remove_dir_all(&dir)?;
@@ -213,14 +212,14 @@ fn shrink(
     mut fails: impl FnMut(&[AppStep]) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Vec<AppStep>> {
     let mut steps = steps.to_vec();
-    let (mut width, mut end) = (steps.len().div_ceil(3), steps.len());
+    let (mut chunk_len, mut end) = (steps.len().div_ceil(3), steps.len());
     for _ in 0..SHRINK_ATTEMPTS_MAX {
-        if end == 0 && width <= 1 {
+        if end == 0 && chunk_len <= 1 {
             break;
         } else if end == 0 {
-            (width, end) = (width.div_ceil(3), steps.len());
+            (chunk_len, end) = (chunk_len.div_ceil(3), steps.len());
         }
-        let start = end.saturating_sub(width);
+        let start = end.saturating_sub(chunk_len);
         let rest = [&steps[..start], &steps[end..]].concat();
         if fails(&rest)? {
             steps = rest;

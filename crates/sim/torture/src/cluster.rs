@@ -233,11 +233,11 @@ impl ProcessCluster {
             ensure!(Instant::now() < deadline, "{name} did not exit within {STOP_TIMEOUT:?}");
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let last = self.last_log_line(index)?;
-        let has_failed_disk = self.env.disk.is_some() && last.contains("sync failed");
+        let last_line = self.last_log_line(index)?;
+        let has_failed_disk = self.env.disk.is_some() && last_line.contains("sync failed");
         ensure!(
             status.success() || has_failed_disk,
-            "{name} failed with {status} after SIGTERM: {last}"
+            "{name} failed with {status} after SIGTERM: {last_line}"
         );
         self.members[index].process = None;
         Ok(())
@@ -260,8 +260,11 @@ impl ProcessCluster {
             let Some(process) = &mut self.members[index].process else { continue };
             if let Some(status) = process.try_wait()? {
                 self.members[index].process = None;
-                let last = self.last_log_line(index)?;
-                exited.push((index, format!("{} exited with {status}: {last}", self.name(index))));
+                let last_line = self.last_log_line(index)?;
+                exited.push((
+                    index,
+                    format!("{} exited with {status}: {last_line}", self.name(index)),
+                ));
             }
         }
         Ok(exited)
@@ -324,16 +327,17 @@ impl ProcessCluster {
         let deadline = Instant::now() + HEALTHY_TIMEOUT;
         let mut target = None;
         loop {
-            let all = self.pbft().expect("cluster runs PBFT").poll_members().await.members;
-            let voters = all.iter().flat_map(|(_, overview)| overview).filter(|it| it.is_voter);
+            let overviews = self.pbft().expect("cluster runs PBFT").poll_members().await.members;
+            let voters =
+                overviews.iter().flat_map(|(_, overview)| overview).filter(|it| it.is_voter);
             let executed: Vec<_> = voters.map(|overview| overview.status.executed).collect();
-            if executed.len() == all.len() && self.serves_etcd().await {
+            if executed.len() == overviews.len() && self.serves_etcd().await {
                 let target = *target.get_or_insert(executed.iter().copied().max());
                 if executed.into_iter().min() >= target {
                     return Ok(());
                 }
             }
-            self.wait_for_next_poll(deadline, &all).await?;
+            self.wait_for_next_poll(deadline, &overviews).await?;
         }
     }
 
@@ -355,14 +359,15 @@ impl ProcessCluster {
     async fn wait_for_next_poll(
         &mut self,
         deadline: Instant,
-        seen: &impl Debug,
+        statuses: &impl Debug,
     ) -> anyhow::Result<()> {
         if let [(_, output), ..] = &self.reap_exited()?[..] {
             bail!("{output}");
         }
         ensure!(
             Instant::now() < deadline,
-            "the cluster is still unhealthy {HEALTHY_TIMEOUT:?} after all faults ended: {seen:#?}"
+            "the cluster is still unhealthy {HEALTHY_TIMEOUT:?} after all faults ended: \
+             {statuses:#?}"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
         Ok(())
@@ -373,30 +378,30 @@ impl ProcessCluster {
         let deadline = Instant::now() + HEALTHY_TIMEOUT;
         let mut target = None;
         loop {
-            let mut all = Vec::new();
+            let mut statuses = Vec::new();
             for index in 0..self.env.member_count {
-                all.extend(self.status(index).await);
+                statuses.extend(self.status(index).await);
             }
-            if all.len() == self.env.member_count {
-                let newest = all.iter().map(|status| status.committed).max();
-                let target = *target.get_or_insert(newest);
+            if statuses.len() == self.env.member_count {
+                let highest_commit = statuses.iter().map(|status| status.committed).max();
+                let target = *target.get_or_insert(highest_commit);
                 let is_healthy = |status: &MemberStatus| {
                     !status.is_learner && status.leader.is_some() && Some(status.applied) >= target
                 };
-                if all.iter().all(is_healthy) {
-                    return Ok(all);
+                if statuses.iter().all(is_healthy) {
+                    return Ok(statuses);
                 }
             }
-            self.wait_for_next_poll(deadline, &all).await?;
+            self.wait_for_next_poll(deadline, &statuses).await?;
         }
     }
 
     /// Replaces a stopped, removed member with an empty one that joins through member `via`.
     pub(crate) fn replace(&mut self, index: usize, via: usize) -> anyhow::Result<()> {
-        let old = self.data_dir(index);
+        let old_dir = self.data_dir(index);
         self.members_created += 1;
         self.members[index].name = format!("n{}", self.members_created);
-        fs::remove_dir_all(&old).with_context(|| old.display().to_string())?;
+        fs::remove_dir_all(&old_dir).with_context(|| old_dir.display().to_string())?;
         let peer = format!("{}:{PEER_PORT}", self.env.network.address(via));
         self.spawn(index, &["--join", &peer])
     }

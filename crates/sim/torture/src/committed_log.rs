@@ -48,8 +48,9 @@ impl CommittedLog {
     /// Returns the key's version at `revision`, or `None` if it was absent.
     pub(crate) fn get_at(&self, key: &str, revision: u64) -> Option<&KeyVersion> {
         let indexes = self.by_key.get(key)?;
-        let later = indexes.partition_point(|index| self.events[*index].modified <= revision);
-        let last = &self.events[*indexes.get(later.checked_sub(1)?)?];
+        let versions_until_revision =
+            indexes.partition_point(|index| self.events[*index].modified <= revision);
+        let last = &self.events[*indexes.get(versions_until_revision.checked_sub(1)?)?];
         last.serial.is_some().then_some(last)
     }
 

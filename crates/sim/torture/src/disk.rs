@@ -62,7 +62,7 @@ impl SmallDisk {
         run("mount", args.into_iter().chain([&*pool.join("image"), &*self.root]))
     }
 
-    pub(crate) fn can_fail(&self) -> bool {
+    pub(crate) fn can_fail_writes(&self) -> bool {
         self.pool.is_some()
     }
 

@@ -70,7 +70,7 @@ impl ClusterFault {
                 Some("requires root, or user namespaces, and iproute2")
             }
             Self::DiskFull if env.disk.is_none() => Some("requires root, or user namespaces"),
-            Self::FailedSync if !env.disk.as_ref().is_some_and(SmallDisk::can_fail) => {
+            Self::FailedSync if !env.disk.as_ref().is_some_and(SmallDisk::can_fail_writes) => {
                 Some("requires root and loop devices")
             }
             _ => None,
@@ -105,8 +105,8 @@ pub(crate) struct FaultContext<'a> {
 impl FaultContext<'_> {
     /// Prints a timestamped line for the current fault.
     fn log(&self, message: &str) {
-        let at = self.clock.now() as f64 / 1e6;
-        println!("{at:7.1} s  {:<12}{message}", self.fault.name());
+        let seconds = self.clock.now() as f64 / 1e6;
+        println!("{seconds:7.1} s  {:<12}{message}", self.fault.name());
     }
 
     async fn sleep_random(&mut self, ms: std::ops::Range<u64>) {
@@ -131,7 +131,7 @@ impl FaultContext<'_> {
         }
     }
 
-    fn name(&self, index: usize) -> String {
+    fn member_name(&self, index: usize) -> String {
         self.cluster.name(index).to_owned()
     }
 }

@@ -27,7 +27,7 @@ use crate::members;
 use crate::network::RAFT_MEMBERS;
 
 /// Duration of the load between samples.
-const ROUND: Duration = Duration::from_secs(30);
+const ROUND_DURATION: Duration = Duration::from_secs(30);
 /// Time for a member to notice that its clients have disconnected.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
 /// Lifetime of each short-lived client.
@@ -40,13 +40,13 @@ const FILES_SLACK: usize = 3;
 
 /// Filler written per round. It exceeds the log that a member retains for lagging peers, so the
 /// retained size is the same at every sample.
-const LOG_MIB: usize = 20;
+const FILLER_MIB: usize = 20;
 const VALUE_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug)]
 struct ResourceSample {
     memory_mib: f64,
-    files: usize,
+    open_files: usize,
     threads: usize,
 }
 
@@ -59,24 +59,24 @@ pub(crate) async fn run(minutes: f64, seed: u64, env: ClusterEnv) -> anyhow::Res
     println!("{:>7}  {}", "minutes", "    MiB  files  threads".repeat(RAFT_MEMBERS));
     while clock.now() < (minutes * 60e6) as Micros {
         let round = RoundContext::new(clock, samples.len() + 1, &serials);
-        let first = members::newest_revision(&cluster).await? + 1;
+        let first_revision = members::newest_revision(&cluster).await? + 1;
         let addresses = cluster.addresses();
-        let load = LoadGenerator::start(&addresses, None, first, &mut rng, round);
+        let load = LoadGenerator::start(&addresses, None, first_revision, &mut rng, round);
         // The churn runs until the timeout cancels it.
-        let _ = tokio::time::timeout(ROUND, churn_clients(&addresses)).await;
+        let _ = tokio::time::timeout(ROUND_DURATION, churn_clients(&addresses)).await;
         let _ = load.finish().await?;
-        clear(&addresses[0].0).await?;
+        reset_store(&addresses[0].0).await?;
         for (etcd, _) in &addresses {
             truncate_log(etcd).await?;
         }
         tokio::time::sleep(SETTLE_DELAY).await;
         cluster.wait_until_healthy().await?;
-        let now = sample(&cluster)?;
-        let cells = now.iter().map(|sample| {
-            format!("{:7.1}{:7}{:9}", sample.memory_mib, sample.files, sample.threads)
+        let usage = sample(&cluster)?;
+        let cells = usage.iter().map(|sample| {
+            format!("{:7.1}{:7}{:9}", sample.memory_mib, sample.open_files, sample.threads)
         });
         println!("{:7.1}  {}", clock.now() as f64 / 60e6, cells.collect::<String>());
-        samples.push(now);
+        samples.push(usage);
     }
     ensure!(
         samples.len() >= 6,
@@ -100,14 +100,15 @@ async fn churn_clients(members: &[(String, String)]) {
 }
 
 /// Fills the retained log, then deletes all keys and compacts the history.
-async fn clear(member: &str) -> anyhow::Result<()> {
+async fn reset_store(member: &str) -> anyhow::Result<()> {
     let mut kv = KvClient::new(connect(member));
-    for _ in 0..LOG_MIB {
+    for _ in 0..FILLER_MIB {
         let (key, value) = (b"filler".to_vec().into(), vec![0; VALUE_BYTES].into());
         kv.put(PutRequest { key, value, ..PutRequest::default() }).await?;
     }
-    let all = DeleteRangeRequest { key: vec![0].into(), range_end: vec![0].into(), prev_kv: false };
-    let deleted = kv.delete_range(all).await?.into_inner();
+    let delete_all =
+        DeleteRangeRequest { key: vec![0].into(), range_end: vec![0].into(), prev_kv: false };
+    let deleted = kv.delete_range(delete_all).await?.into_inner();
     let revision = revision(deleted.header.as_ref()).cast_signed();
     kv.compact(CompactionRequest { revision, physical: true }).await?;
     Ok(())
@@ -122,11 +123,11 @@ async fn truncate_log(member: &str) -> anyhow::Result<()> {
 }
 
 fn sample(cluster: &ProcessCluster) -> anyhow::Result<[ResourceSample; RAFT_MEMBERS]> {
-    let mut samples = [ResourceSample { memory_mib: 0.0, files: 0, threads: 0 }; RAFT_MEMBERS];
+    let mut samples = [ResourceSample { memory_mib: 0.0, open_files: 0, threads: 0 }; RAFT_MEMBERS];
     for (index, sample) in samples.iter_mut().enumerate() {
         let pid = cluster.pid(index).context("a member is not running")?;
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let number = |name: &str| {
+        let status_field = |name: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(name));
             let digits = line.and_then(|line| line.split_whitespace().next());
             digits
@@ -134,9 +135,9 @@ fn sample(cluster: &ProcessCluster) -> anyhow::Result<[ResourceSample; RAFT_MEMB
                 .context("failed to parse the member's /proc status")
         };
         *sample = ResourceSample {
-            memory_mib: number("RssAnon:")? as f64 / 1024.0,
-            files: fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
-            threads: number("Threads:")?,
+            memory_mib: status_field("RssAnon:")? as f64 / 1024.0,
+            open_files: fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
+            threads: status_field("Threads:")?,
         };
     }
     Ok(samples)
@@ -157,9 +158,10 @@ fn check_growth(
     let memory =
         |samples: &[ResourceSample]| median(samples.iter().map(|sample| sample.memory_mib));
     let files =
-        |samples: &[ResourceSample]| median(samples.iter().map(|sample| sample.files as f64));
-    let allowed = memory(&before) * (1.0 + MEMORY_SLACK_RATIO) + MEMORY_SLACK_MIB;
-    let has_grown = memory(&after) > allowed || files(&after) > files(&before) + FILES_SLACK as f64;
+        |samples: &[ResourceSample]| median(samples.iter().map(|sample| sample.open_files as f64));
+    let memory_limit_mib = memory(&before) * (1.0 + MEMORY_SLACK_RATIO) + MEMORY_SLACK_MIB;
+    let has_grown =
+        memory(&after) > memory_limit_mib || files(&after) > files(&before) + FILES_SLACK as f64;
     has_grown.then(|| {
         format!(
             "{} may leak: {:.1} MiB and {} files, up from {:.1} MiB and {} files",

@@ -47,7 +47,7 @@ use crate::network::{MemberNetwork, RAFT_MEMBERS};
 use crate::options::TortureArgs;
 use crate::pbft_setup::PBFT_MEMBERS;
 use crate::report::TortureReport;
-use crate::sandbox::INTERRUPTED;
+use crate::sandbox::INTERRUPTED_EXIT_CODE;
 use crate::wall_clock::WallClocks;
 
 fn main() -> ExitCode {
@@ -90,7 +90,7 @@ fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
     });
     let Some(result) = result else {
         remove_run_dir(&dir)?;
-        return Ok(ExitCode::from(INTERRUPTED));
+        return Ok(ExitCode::from(INTERRUPTED_EXIT_CODE));
     };
     let violations = result.unwrap_or_else(|error| vec![format!("{error:#}")]);
     if violations.is_empty() {

@@ -64,12 +64,11 @@ pub(crate) async fn compare(
 /// Compares the members' state digests at the same applied index.
 async fn differing_digests(cluster: &mut ProcessCluster) -> anyhow::Result<Option<String>> {
     for _ in 0..DIGEST_ATTEMPTS {
-        let all = cluster.wait_for_raft().await?;
-        if all.windows(2).all(|pair| pair[0].applied == pair[1].applied) {
-            let is_same = all.windows(2).all(|pair| pair[0].digest == pair[1].digest);
-            return Ok(
-                (!is_same).then(|| format!("digests differ at the same applied index: {all:#?}"))
-            );
+        let statuses = cluster.wait_for_raft().await?;
+        if statuses.windows(2).all(|pair| pair[0].applied == pair[1].applied) {
+            let is_same = statuses.windows(2).all(|pair| pair[0].digest == pair[1].digest);
+            return Ok((!is_same)
+                .then(|| format!("digests differ at the same applied index: {statuses:#?}")));
         }
     }
     Ok(None)

@@ -24,12 +24,12 @@ pub(crate) struct Nemesis {
 impl Nemesis {
     /// Creates a nemesis, skipping unsupported faults with a warning.
     pub(crate) fn new(
-        wanted: &[ClusterFault],
+        requested_faults: &[ClusterFault],
         cluster: &ProcessCluster,
         upgrade: Option<PathBuf>,
         rng: Xoshiro256,
     ) -> Self {
-        let mut faults = wanted.to_vec();
+        let mut faults = requested_faults.to_vec();
         faults.retain(|fault| match fault.unsupported_reason(cluster) {
             None => true,
             Some(reason) => {
@@ -45,14 +45,14 @@ impl Nemesis {
         &mut self,
         cluster: &mut ProcessCluster,
         clock: RunClock,
-        until: Micros,
+        deadline: Micros,
     ) -> anyhow::Result<()> {
         if let Some(synod) = self.upgrade.take() {
             println!("{:7.1} s  upgrade    one member after the other", clock.now() as f64 / 1e6);
             cluster.env.synod = synod;
             cluster.rolling_restart().await?;
         }
-        while clock.now() < until {
+        while clock.now() < deadline {
             let Some(fault) = self.next_fault() else {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;

@@ -59,7 +59,7 @@ impl TortureArgs {
         match (&self.faults[..], self.consensus) {
             ([], ConsensusProtocol::Pbft) => &ClusterFault::SUPPORTED_BY_PBFT,
             ([], ConsensusProtocol::Raft) => ClusterFault::value_variants(),
-            (some, _) => some,
+            (selected, _) => selected,
         }
     }
 

@@ -31,13 +31,13 @@ impl PbftSetup {
     pub(crate) fn create(dir: &Path, initial_members: Vec<InitialMember>) -> anyhow::Result<Self> {
         let writer =
             |name: &str, key| RosterClient { name: name.into(), key, access: AccessLevel::Write };
-        let client = SigningKey::generate()?;
+        let client_key = SigningKey::generate()?;
         let (mut members, mut clients) =
-            (vec![], vec![writer("load", Signer::public_key(&client))]);
+            (vec![], vec![writer("load", Signer::public_key(&client_key))]);
         for InitialMember { name, peer, native } in initial_members {
-            let secret = SigningKey::generate()?;
-            secret.write_new(&key_file(dir, &name))?;
-            let (id, key) = (RosterMember::id_of(&name), Signer::public_key(&secret));
+            let member_key = SigningKey::generate()?;
+            member_key.write_new(&key_file(dir, &name))?;
+            let (id, key) = (RosterMember::id_of(&name), Signer::public_key(&member_key));
             clients.push(writer(&name, key));
             let operator = String::new();
             members.push(RosterMember {
@@ -51,7 +51,7 @@ impl PbftSetup {
         }
         let epochs = EpochChain::new(Roster::new("torture".into(), members, clients)?);
         std::fs::write(roster_file(dir), write_roster(&epochs))?;
-        Ok(Self { dir: dir.to_owned(), epochs, client_key: client })
+        Ok(Self { dir: dir.to_owned(), epochs, client_key })
     }
 
     /// Adds the roster and signing key of member `name` to a `synod server` command.

@@ -12,8 +12,8 @@ use crate::history::{ClientHistory, KvOutcome, Micros, OpRecord};
 pub(crate) struct TortureReport {
     /// Counts of completed, rejected and unknown calls, by client kind.
     calls: BTreeMap<String, [usize; 3]>,
-    events: usize,
-    resumed: u32,
+    watch_events: usize,
+    watch_reconnects: u32,
     leases: usize,
     locks: usize,
     longest_write_gap: Duration,
@@ -32,8 +32,9 @@ impl TortureReport {
             };
             self.calls.entry(kind).or_default()[column] += 1;
         }
-        self.events += history.watches.iter().map(|record| record.events.len()).sum::<usize>();
-        self.resumed += history.watches.iter().map(|record| record.resumed).sum::<u32>();
+        self.watch_events +=
+            history.watches.iter().map(|record| record.events.len()).sum::<usize>();
+        self.watch_reconnects += history.watches.iter().map(|record| record.resumed).sum::<u32>();
         self.leases += history.leases.len();
         self.locks += history.locks.len();
         self.longest_write_gap =
@@ -63,7 +64,11 @@ impl fmt::Display for TortureReport {
         }
         let faults: Vec<String> =
             self.faults.iter().map(|(fault, count)| format!("{} {count}", fault.name())).collect();
-        writeln!(f, "watchers saw {} events and reconnected {} times", self.events, self.resumed)?;
+        writeln!(
+            f,
+            "watchers saw {} events and reconnected {} times",
+            self.watch_events, self.watch_reconnects
+        )?;
         writeln!(f, "{} leases and {} locks were held", self.leases, self.locks)?;
         writeln!(f, "faults: {}", faults.join(", "))?;
         write!(

@@ -13,9 +13,9 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Environment variable that is set inside the sandbox.
 const SANDBOX_ENV: &str = "SYNOD_TORTURE_MACHINE";
 
-pub(crate) const INTERRUPTED: u8 = 130;
+pub(crate) const INTERRUPTED_EXIT_CODE: u8 = 130;
 
-const NAMESPACES: [&str; 6] =
+const UNSHARE_ARGS: [&str; 6] =
     ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 /// Re-executes this program in a sandbox, where the same call returns `true`. Returns `false` if
@@ -29,7 +29,7 @@ pub(crate) fn enter() -> anyhow::Result<bool> {
     for extra_args in [&[][..], &["--map-root-user"]] {
         let unshare = || {
             let mut command = Command::new("unshare");
-            command.args(NAMESPACES).args(extra_args);
+            command.args(UNSHARE_ARGS).args(extra_args);
             command
         };
         let probe =
@@ -51,7 +51,7 @@ pub(crate) fn exit_on_interrupt() -> anyhow::Result<()> {
     let mut interrupts = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
     std::thread::spawn(move || {
         runtime.block_on(interrupts.recv());
-        std::process::exit(INTERRUPTED.into())
+        std::process::exit(INTERRUPTED_EXIT_CODE.into())
     });
     Ok(())
 }

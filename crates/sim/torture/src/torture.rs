@@ -21,28 +21,32 @@ use crate::report::TortureReport;
 use crate::{check, members};
 
 /// Approximate length of a round, which keeps histories small enough to store and check.
-const ROUND: Micros = 60_000_000;
+const ROUND_DURATION: Micros = 60_000_000;
 
 /// Tortures a new cluster and returns the violations. Updates `report` even on failure.
 pub(crate) async fn run(
-    options: &TortureArgs,
+    args: &TortureArgs,
     seed: u64,
     env: ClusterEnv,
     report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
     let mut rng = Xoshiro256::new(seed);
     let mut cluster = ProcessCluster::start(env).await.context("failed to start the cluster")?;
-    let upgrade = options.from.is_some().then(|| options.synod.canonicalize()).transpose()?;
-    let mut nemesis = Nemesis::new(options.faults(), &cluster, upgrade, rng.fork(0));
+    let upgrade = args.from.is_some().then(|| args.synod.canonicalize()).transpose()?;
+    let mut nemesis = Nemesis::new(args.faults(), &cluster, upgrade, rng.fork(0));
     let (clock, serials) = (RunClock::start(), Arc::new(AtomicU64::new(1)));
-    let end = (options.minutes() * 60e6) as Micros;
+    let end = (args.minutes() * 60e6) as Micros;
     let mut number = 0;
     while clock.now() < end {
         number += 1;
-        let until = if end - clock.now() < ROUND * 3 / 2 { end } else { clock.now() + ROUND };
+        let round_end = if end - clock.now() < ROUND_DURATION * 3 / 2 {
+            end
+        } else {
+            clock.now() + ROUND_DURATION
+        };
         let round = RoundContext::new(clock, number, &serials);
         let violations =
-            self::run_round(&mut cluster, &mut nemesis, &mut rng, round, until, report).await;
+            self::run_round(&mut cluster, &mut nemesis, &mut rng, round, round_end, report).await;
         report.faults.clone_from(&nemesis.counts);
         let mut violations = violations?;
         violations.extend(cluster.panics()?);
@@ -58,31 +62,37 @@ async fn run_round(
     nemesis: &mut Nemesis,
     rng: &mut Xoshiro256,
     round: RoundContext,
-    until: Micros,
+    round_end: Micros,
     report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
-    let first = members::newest_revision(cluster).await? + 1;
+    let first_revision = members::newest_revision(cluster).await? + 1;
     let (clock, started) = (round.clock, round.clock.now());
     let pbft = cluster.pbft().map(PbftClients::new);
-    let load = LoadGenerator::start(&cluster.addresses(), pbft.clone(), first, rng, round.clone());
-    nemesis.run(cluster, clock, until).await?;
+    let load = LoadGenerator::start(
+        &cluster.addresses(),
+        pbft.clone(),
+        first_revision,
+        rng,
+        round.clone(),
+    );
+    nemesis.run(cluster, clock, round_end).await?;
     cluster.heal()?;
     cluster.wait_until_healthy().await?;
     let ended = clock.now();
-    let (history, last) = load.finish().await?;
+    let (history, last_revision) = load.finish().await?;
     report.add(&history, (started, ended));
-    let (log, mut violations) = members::compare(cluster, first, last).await?;
-    violations.extend(pbft.iter().flat_map(PbftClients::accusations));
+    let (log, mut violations) = members::compare(cluster, first_revision, last_revision).await?;
+    violations.extend(pbft.iter().flat_map(PbftClients::faulty_member_violations));
     violations.extend(check::all(&round.key_prefix(), &history, &log));
     println!(
-        "{:7.1} s  round {}: {} calls, revisions {first} to {last}: {}",
+        "{:7.1} s  round {}: {} calls, revisions {first_revision} to {last_revision}: {}",
         clock.now() as f64 / 1e6,
         round.number,
         history.ops.len(),
         if violations.is_empty() { "ok" } else { "FAILED" }
     );
     if !violations.is_empty() {
-        save(&cluster.env.dir, &history, &log)?;
+        save_history(&cluster.env.dir, &history, &log)?;
     }
     Ok(violations)
 }
@@ -108,7 +118,7 @@ async fn stop_and_inspect(cluster: &mut ProcessCluster) -> anyhow::Result<Vec<St
 }
 
 /// Writes the client history and the committed events to `history.json`.
-fn save(dir: &Path, history: &ClientHistory, log: &CommittedLog) -> anyhow::Result<()> {
+fn save_history(dir: &Path, history: &ClientHistory, log: &CommittedLog) -> anyhow::Result<()> {
     #[derive(Serialize)]
     struct HistoryFile<'a> {
         history: &'a ClientHistory,

@@ -32,12 +32,12 @@ impl WallClocks {
 
     /// Makes `command` use the member's fake wall clock. The monotonic clock is unaffected.
     pub(crate) fn configure(&self, index: usize, command: &mut Command) -> anyhow::Result<()> {
-        if !self.file(index).exists() {
+        if !self.offset_file(index).exists() {
             self.set_offset(index, 0)?;
         }
         command
             .env("LD_PRELOAD", &self.library)
-            .env("FAKETIME_TIMESTAMP_FILE", self.file(index))
+            .env("FAKETIME_TIMESTAMP_FILE", self.offset_file(index))
             .env("FAKETIME_CACHE_DURATION", "1")
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         Ok(())
@@ -45,11 +45,11 @@ impl WallClocks {
 
     /// Sets the member's clock offset.
     pub(crate) fn set_offset(&self, index: usize, seconds: i64) -> anyhow::Result<()> {
-        let file = self.file(index);
+        let file = self.offset_file(index);
         fs::write(&file, format!("{seconds:+}\n")).with_context(|| file.display().to_string())
     }
 
-    fn file(&self, index: usize) -> PathBuf {
+    fn offset_file(&self, index: usize) -> PathBuf {
         self.dir.join(format!("clock-{}", index + 1))
     }
 }

@@ -46,21 +46,21 @@ impl StepDriver {
         std::os::unix::fs::symlink(std::env::current_exe()?, dir.join("bin").join(PROGRAM))?;
         let journal = File::create_new(dir.join("journal"))?;
         let (synod, dir) = (synod.to_owned(), dir.to_owned());
-        let (history, unread, terminals, paused) = Default::default();
+        let (history, partial_line, terminals, paused) = Default::default();
         let mut driver = Self {
             history,
             synod,
             dir,
             supports_data_key: true,
             journal,
-            partial_line: unread,
+            partial_line,
             terminals,
             paused,
         };
-        driver.save(ProjectId::Alpha)?;
+        driver.write_project(ProjectId::Alpha)?;
         driver.supports_data_key =
-            driver.synod(ProjectId::Alpha).arg("check").output()?.status.success();
-        ProjectId::ALL.into_iter().try_for_each(|project| driver.save(project))?;
+            driver.synod_command(ProjectId::Alpha).arg("check").output()?.status.success();
+        ProjectId::ALL.into_iter().try_for_each(|project| driver.write_project(project))?;
         Ok(driver)
     }
 
@@ -78,7 +78,7 @@ impl StepDriver {
                 let at = now();
                 self.wait(NEVER, |_| now() > at)?;
                 self.history.steps.push((now(), step));
-                self.save(project)?;
+                self.write_project(project)?;
             }
             AppStep::Fail(project, component) => {
                 self.inject_signal(step, &self.running_pids(project, component), Signal::USR1)
@@ -101,7 +101,7 @@ impl StepDriver {
                 self.history.steps.push((now(), step));
             }
             AppStep::Settle => self.settle()?,
-            AppStep::Run(terminal, project, kind) => self.start(terminal, project, kind)?,
+            AppStep::Run(terminal, project, kind) => self.start_command(terminal, project, kind)?,
             AppStep::Wait(ms) => drop(self.wait(ms, |_| false)?),
         }
         Ok(())
@@ -124,7 +124,7 @@ impl StepDriver {
         }
     }
 
-    pub(super) fn synod(&self, project: ProjectId) -> process::Command {
+    pub(super) fn synod_command(&self, project: ProjectId) -> process::Command {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = process::Command::new(&self.synod);
         command
@@ -139,7 +139,8 @@ impl StepDriver {
 
     fn settle(&mut self) -> anyhow::Result<()> {
         let has_settled = |command: &CommandRecord| {
-            let has_waited = command.ready.is_some() || now() > command.started + READY_TIMEOUT_MS;
+            let has_waited =
+                command.ready_at.is_some() || now() > command.started + READY_TIMEOUT_MS;
             command.ended != NEVER || (command.is_attached() && has_waited)
         };
         let is_settled = |driver: &Self| {
@@ -148,7 +149,7 @@ impl StepDriver {
         self.wait(COMMAND_TIMEOUT_MS + 1, is_settled).map(drop)
     }
 
-    fn start(
+    fn start_command(
         &mut self,
         terminal: usize,
         project: ProjectId,
@@ -166,7 +167,7 @@ impl StepDriver {
         }
         let (index, started) = (self.history.commands.len(), now());
         let output = File::create(self.output_path(index))?;
-        let mut command = self.synod(project);
+        let mut command = self.synod_command(project);
         command.args(self.arguments(project, kind).split(' ')).env(COMMAND_ENV, index.to_string());
         let pid = command.process_group(0).stdout(output.try_clone()?).stderr(output).spawn()?.id();
         self.terminals.insert(terminal, (index, pid));
@@ -175,10 +176,10 @@ impl StepDriver {
             project,
             kind,
             started,
-            ready,
+            ready_at: ready,
             interrupts,
             ended: NEVER,
-            code,
+            exit_code: code,
             output,
         });
         Ok(())
@@ -187,7 +188,7 @@ impl StepDriver {
     /// Returns the command's arguments. A broken app gets a short `--wait`, because a failing task
     /// uses all of it.
     fn arguments(&self, project: ProjectId, kind: CliCommand) -> String {
-        let is_broken = |component| self.history.version(project, component, now()).is_broken;
+        let is_broken = |component| self.history.version_at(project, component, now()).is_broken;
         let wait = if AppComponent::DEPLOYED.into_iter().any(is_broken) { "4s" } else { "25s" };
         match kind {
             CliCommand::Restart(component) => format!("restart {project}/{component}"),
@@ -234,8 +235,8 @@ impl StepDriver {
             .collect()
     }
 
-    fn save(&self, project: ProjectId) -> anyhow::Result<()> {
-        let version = |component| self.history.version(project, component, NEVER);
+    fn write_project(&self, project: ProjectId) -> anyhow::Result<()> {
+        let version = |component| self.history.version_at(project, component, NEVER);
         project::save(&self.dir.join(project.to_string()), project, version, self.supports_data_key)
     }
 
@@ -247,22 +248,24 @@ impl StepDriver {
     /// every event before an observed exit is recorded with it.
     fn poll(&mut self) -> anyhow::Result<()> {
         let ended = processes::reap();
-        let open = self.history.processes.iter().filter(|record| record.ended == NEVER);
-        let mut gone: Vec<u32> = open.map(|record| record.pid).collect();
-        gone.retain(|&pid| !processes::is_running(pid));
+        let running = self.history.processes.iter().filter(|record| record.ended == NEVER);
+        let mut exited_pids: Vec<u32> = running.map(|record| record.pid).collect();
+        exited_pids.retain(|&pid| !processes::is_running(pid));
         self.read_journal()?;
         let at = now();
-        for record in self.history.processes.iter_mut().filter(|record| gone.contains(&record.pid))
+        for record in
+            self.history.processes.iter_mut().filter(|record| exited_pids.contains(&record.pid))
         {
             record.ended = record.ended.min(at);
         }
         for (terminal, (index, pid)) in self.terminals.clone() {
             let output = String::from_utf8_lossy(&fs::read(self.output_path(index))?).into_owned();
             let command = &mut self.history.commands[index];
-            command.ready = command.ready.or(output.contains("Ctrl-C stops it").then_some(at));
+            command.ready_at =
+                command.ready_at.or(output.contains("Ctrl-C stops it").then_some(at));
             command.output = output;
             if let Some(&(_, code)) = ended.iter().find(|(ended, _)| *ended == pid) {
-                (command.ended, command.code) = (at, code);
+                (command.ended, command.exit_code) = (at, code);
                 self.terminals.remove(&terminal);
             }
         }
@@ -288,12 +291,12 @@ impl StepDriver {
                         started: at,
                         sigterms: vec![],
                         ended: NEVER,
-                        code: None,
+                        exit_code: None,
                     });
                 }
                 (JournalEvent::Term, Some(record)) => record.sigterms.push(at),
                 (JournalEvent::Ended(code), Some(record)) => {
-                    (record.ended, record.code) = (at, Some(code))
+                    (record.ended, record.exit_code) = (at, Some(code))
                 }
                 (event, None) => {
                     anyhow::bail!("the journal has {event:?} of {pid}, which never started")

@@ -32,7 +32,7 @@ enum ActionKind {
 }
 
 /// The optional actions and their weights. `Deploy` is always enabled.
-const OPTIONAL: [(ActionKind, usize); 10] = [
+const OPTIONAL_ACTIONS: [(ActionKind, usize); 10] = [
     (ActionKind::Daemon, 2),
     (ActionKind::Down, 3),
     (ActionKind::Fail, 1),
@@ -49,9 +49,9 @@ pub(super) fn steps(seed: u64) -> Vec<AppStep> {
     let mut generator =
         StepGenerator { rng: Xoshiro256::new(seed), steps: Vec::new(), terminal: 1 };
     let mut actions = vec![ActionKind::Deploy; 4];
-    for (optional, weight) in OPTIONAL {
+    for (action, weight) in OPTIONAL_ACTIONS {
         if generator.one_in(2) {
-            actions.extend(std::iter::repeat_n(optional, weight));
+            actions.extend(std::iter::repeat_n(action, weight));
         }
     }
     if generator.one_in(2) {
@@ -86,36 +86,39 @@ impl StepGenerator {
             (self.pick(&AppComponent::DEPLOYED), self.pick(&AppComponent::SERVICES));
         let victim = self.pick(&[VictimProcess::Daemon, VictimProcess::Shim(project, component)]);
         match action {
-            ActionKind::Daemon => self.command(project, &[CliCommand::DaemonRestart]),
-            ActionKind::Deploy => self.deploy(project),
-            ActionKind::Down => self.command(project, &[CliCommand::Down]),
+            ActionKind::Daemon => self.push_command(project, &[CliCommand::DaemonRestart]),
+            ActionKind::Deploy => self.push_deploy(project),
+            ActionKind::Down => self.push_command(project, &[CliCommand::Down]),
             ActionKind::Fail => self.steps.push(AppStep::Fail(project, component)),
-            ActionKind::Interrupt => self.interrupt(),
+            ActionKind::Interrupt => self.push_interrupt(),
             ActionKind::Kill => self.steps.push(AppStep::Kill(victim)),
             ActionKind::Pause => self.steps.push(AppStep::Pause(victim)),
             ActionKind::Reboot => {
                 self.steps.push(AppStep::Reboot);
-                self.command(project, &[CliCommand::Plan, CliCommand::DaemonStart]);
+                self.push_command(project, &[CliCommand::Plan, CliCommand::DaemonStart]);
             }
-            ActionKind::Restart => self.command(project, &[CliCommand::Restart(service)]),
-            ActionKind::Stop => self.command(project, &[CliCommand::Stop(service)]),
+            ActionKind::Restart => self.push_command(project, &[CliCommand::Restart(service)]),
+            ActionKind::Stop => self.push_command(project, &[CliCommand::Stop(service)]),
             ActionKind::Test => {
-                self.command(project, &[CliCommand::Test]);
+                self.push_command(project, &[CliCommand::Test]);
                 self.maybe_push(AppStep::Await(project, AppComponent::Check));
             }
         }
     }
 
-    fn deploy(&mut self, project: ProjectId) {
-        let first = self.steps.len();
+    fn push_deploy(&mut self, project: ProjectId) {
+        let first_step = self.steps.len();
         for component in AppComponent::DEPLOYED {
             if self.one_in(3) {
-                let save = if self.one_in(5) { AppStep::Break } else { AppStep::Edit };
-                self.steps.push(save(project, component));
+                let save_step = if self.one_in(5) { AppStep::Break } else { AppStep::Edit };
+                self.steps.push(save_step(project, component));
             }
         }
-        self.command(project, &[CliCommand::Up, CliCommand::UpDetached, CliCommand::UpDetached]);
-        if self.steps[first..].contains(&AppStep::Edit(project, AppComponent::Migrate)) {
+        self.push_command(
+            project,
+            &[CliCommand::Up, CliCommand::UpDetached, CliCommand::UpDetached],
+        );
+        if self.steps[first_step..].contains(&AppStep::Edit(project, AppComponent::Migrate)) {
             self.maybe_push(AppStep::Await(project, AppComponent::Migrate));
         }
     }
@@ -126,7 +129,7 @@ impl StepGenerator {
         }
     }
 
-    fn command(&mut self, project: ProjectId, kinds: &[CliCommand]) {
+    fn push_command(&mut self, project: ProjectId, kinds: &[CliCommand]) {
         let others: Vec<usize> =
             TERMINALS.into_iter().filter(|&other| other != self.terminal).collect();
         self.terminal = self.pick(&others);
@@ -134,7 +137,7 @@ impl StepGenerator {
         self.steps.push(AppStep::Run(self.terminal, project, kind));
     }
 
-    fn interrupt(&mut self) {
+    fn push_interrupt(&mut self) {
         use InterruptKind::{CtrlC, HangUp, Term};
         let terminal = if self.one_in(4) { self.pick(&TERMINALS) } else { self.terminal };
         let interrupt = self.pick(&[CtrlC, CtrlC, HangUp, Term]);

@@ -31,11 +31,11 @@ pub(super) struct CommandRecord {
     pub(super) kind: CliCommand,
     pub(super) started: Millis,
     /// The time at which a foreground `up` reported the app ready.
-    pub(super) ready: Option<Millis>,
+    pub(super) ready_at: Option<Millis>,
     pub(super) interrupts: Vec<(Millis, InterruptKind)>,
     pub(super) ended: Millis,
     /// `None` if the command was killed by a signal.
-    pub(super) code: Option<i32>,
+    pub(super) exit_code: Option<i32>,
     pub(super) output: String,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct ProcessRecord {
     pub(super) sigterms: Vec<Millis>,
     pub(super) ended: Millis,
     /// `None` if the process was killed.
-    pub(super) code: Option<u8>,
+    pub(super) exit_code: Option<u8>,
 }
 
 impl AppHistory {
@@ -73,11 +73,11 @@ impl AppHistory {
             let is_broken = *step == AppStep::Break(project, component);
             (is_broken || *step == AppStep::Edit(project, component)).then_some(is_broken)
         });
-        let all = (0..).zip(std::iter::once(false).chain(saves));
-        all.map(|(number, is_broken)| ComponentVersion { number, is_broken }).collect()
+        let versions = (0..).zip(std::iter::once(false).chain(saves));
+        versions.map(|(number, is_broken)| ComponentVersion { number, is_broken }).collect()
     }
 
-    pub(super) fn version(
+    pub(super) fn version_at(
         &self,
         project: ProjectId,
         component: AppComponent,
@@ -97,9 +97,13 @@ impl AppHistory {
     }
 
     /// Returns the build or check process that `command` started.
-    pub(super) fn child(&self, command: usize, component: AppComponent) -> Option<&ProcessRecord> {
+    pub(super) fn child_process(
+        &self,
+        command_index: usize,
+        component: AppComponent,
+    ) -> Option<&ProcessRecord> {
         self.processes.iter().find(|process| {
-            process.start.component == component && process.start.command == Some(command)
+            process.start.component == component && process.start.command == Some(command_index)
         })
     }
 
@@ -116,7 +120,7 @@ impl AppHistory {
                     .iter()
                     .map(|(at, interrupt)| (*at, format!("{name}: {interrupt:?}"))),
             );
-            lines.push((command.ended, format!("{name}: {}", describe_exit(command.code))));
+            lines.push((command.ended, format!("{name}: {}", describe_exit(command.exit_code))));
         }
         for process in &self.processes {
             let ProcessStart { project, component, version, .. } = process.start;
@@ -125,13 +129,13 @@ impl AppHistory {
             lines.extend(process.sigterms.iter().map(|at| (*at, format!("{name} gets TERM"))));
             lines.push((
                 process.ended,
-                format!("{name}: {}", describe_exit(process.code.map(i32::from))),
+                format!("{name}: {}", describe_exit(process.exit_code.map(i32::from))),
             ));
         }
         lines.retain(|(at, _)| *at != NEVER);
         lines.sort_by_key(|(at, _)| *at);
-        let first = lines.first().map_or(0, |(at, _)| *at);
-        lines.iter().map(|(at, line)| format!("{:>6} {line}\n", at - first)).collect()
+        let start_time = lines.first().map_or(0, |(at, _)| *at);
+        lines.iter().map(|(at, line)| format!("{:>6} {line}\n", at - start_time)).collect()
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) enum IntentGoal {
 /// unless `is_certain`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CommandIntent {
-    pub(super) command: usize,
+    pub(super) command_index: usize,
     pub(super) goal: IntentGoal,
     pub(super) from: Millis,
     pub(super) until: Millis,
@@ -40,8 +40,8 @@ pub(super) struct ProjectIntents<'a> {
 /// The states that the intents allow for an app or service.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AllowedStates {
-    pub(super) present: bool,
-    pub(super) absent: bool,
+    pub(super) may_be_present: bool,
+    pub(super) may_be_absent: bool,
 }
 
 impl IntentGoal {
@@ -61,22 +61,30 @@ impl<'a> ProjectIntents<'a> {
     }
 
     /// Returns the allowed states of `service`, or of the whole app, at time `at`.
-    pub(super) fn allowed(&self, service: Option<AppComponent>, at: Millis) -> AllowedStates {
+    pub(super) fn allowed_states(
+        &self,
+        service: Option<AppComponent>,
+        at: Millis,
+    ) -> AllowedStates {
         let is_relevant = |goal| match goal {
             IntentGoal::Restart(component) | IntentGoal::Stop(component) => {
                 service == Some(component)
             }
             IntentGoal::Down | IntentGoal::Up | IntentGoal::UpForTest => true,
         };
-        let last = self.effective(is_relevant, at, at);
-        let ends =
+        let latest_intents = self.effective_intents(is_relevant, at, at);
+        let is_stop =
             |intent: &CommandIntent| matches!(intent.goal, IntentGoal::Down | IntentGoal::Stop(_));
-        let is_over = |intent: &CommandIntent| {
+        let is_finished_test = |intent: &CommandIntent| {
             intent.goal == IntentGoal::UpForTest && self.has_cleaned_up(intent, at)
         };
         AllowedStates {
-            present: last.iter().any(|intent| !ends(intent) && !is_over(intent)),
-            absent: last.iter().any(|intent| ends(intent) || is_over(intent))
+            may_be_present: latest_intents
+                .iter()
+                .any(|intent| !is_stop(intent) && !is_finished_test(intent)),
+            may_be_absent: latest_intents
+                .iter()
+                .any(|intent| is_stop(intent) || is_finished_test(intent))
                 || !self
                     .all
                     .iter()
@@ -91,9 +99,9 @@ impl<'a> ProjectIntents<'a> {
         from: Millis,
         until: Millis,
     ) -> u32 {
-        let ups = self.effective(IntentGoal::is_up, from, until);
+        let ups = self.effective_intents(IntentGoal::is_up, from, until);
         let versions =
-            ups.iter().map(|up| self.history.version(self.project, component, up.from).number);
+            ups.iter().map(|up| self.history.version_at(self.project, component, up.from).number);
         versions.min().unwrap_or(0)
     }
 
@@ -107,24 +115,30 @@ impl<'a> ProjectIntents<'a> {
     }
 
     /// Returns the intents issued by `until` that were not definitely superseded before `from`.
-    fn effective(
+    fn effective_intents(
         &self,
         is_relevant: impl Fn(IntentGoal) -> bool,
         from: Millis,
         until: Millis,
     ) -> Vec<CommandIntent> {
-        let all = || self.all.iter().filter(|intent| is_relevant(intent.goal));
-        let certain = all().filter(|intent| intent.is_certain && intent.until <= from);
-        let newest = certain.map(|intent| intent.from).max().unwrap_or(0);
-        all().filter(|intent| intent.from <= until && intent.until > newest).copied().collect()
+        let relevant_intents = || self.all.iter().filter(|intent| is_relevant(intent.goal));
+        let applied_intents =
+            relevant_intents().filter(|intent| intent.is_certain && intent.until <= from);
+        let last_applied_start = applied_intents.map(|intent| intent.from).max().unwrap_or(0);
+        relevant_intents()
+            .filter(|intent| intent.from <= until && intent.until > last_applied_start)
+            .copied()
+            .collect()
     }
 
     /// Returns whether `synod test` must have stopped its app by `at`. It always does so on exit,
     /// unless it loses the daemon or the machine reboots.
     fn has_cleaned_up(&self, up: &CommandIntent, at: Millis) -> bool {
-        let is_over =
-            self.all.iter().all(|intent| intent.command != up.command || intent.until <= at);
-        is_over && !loses_daemon(self.history, &self.history.commands[up.command])
+        let is_over = self
+            .all
+            .iter()
+            .all(|intent| intent.command_index != up.command_index || intent.until <= at);
+        is_over && !loses_daemon(self.history, &self.history.commands[up.command_index])
     }
 }
 
@@ -145,11 +159,12 @@ fn command_intents(
     index: usize,
     command: &CommandRecord,
 ) -> Vec<CommandIntent> {
-    let was_interrupted = !command.interrupts.is_empty() || matches!(command.code, None | Some(5));
+    let was_interrupted =
+        !command.interrupts.is_empty() || matches!(command.exit_code, None | Some(5));
     let until = command.ended + if was_interrupted { EFFECT_DELAY_MS } else { 0 };
-    let has_succeeded = command.code == Some(0);
+    let has_succeeded = command.exit_code == Some(0);
     let intent = |goal| CommandIntent {
-        command: index,
+        command_index: index,
         goal,
         from: command.started,
         until,
@@ -158,7 +173,7 @@ fn command_intents(
     match command.kind {
         CliCommand::DaemonRestart | CliCommand::DaemonStart | CliCommand::Plan => vec![],
         CliCommand::Down | CliCommand::Restart(_) | CliCommand::Stop(_)
-            if command.code == Some(3) =>
+            if command.exit_code == Some(3) =>
         {
             vec![]
         }
@@ -168,7 +183,8 @@ fn command_intents(
         _ if interrupted_during_build(history, index, command) => vec![],
         CliCommand::Test if command.output.contains("a test would stop it") => vec![],
         CliCommand::Test => {
-            let ready = history.child(index, AppComponent::Check).map(|check| check.started);
+            let ready =
+                history.child_process(index, AppComponent::Check).map(|check| check.started);
             let up = CommandIntent {
                 until: ready.unwrap_or(until),
                 is_certain: ready.is_some(),
@@ -185,13 +201,13 @@ fn command_intents(
             ]
         }
         CliCommand::Up => {
-            let is_certain = command.ready.is_some();
+            let is_certain = command.ready_at.is_some();
             let up = CommandIntent {
-                until: command.ready.unwrap_or(until),
+                until: command.ready_at.unwrap_or(until),
                 is_certain,
                 ..intent(IntentGoal::Up)
             };
-            let is_certain = command.output.contains("is down") && command.code == Some(130);
+            let is_certain = command.output.contains("is down") && command.exit_code == Some(130);
             let down = command.stop_requests().next().map(|from| CommandIntent {
                 from,
                 is_certain,

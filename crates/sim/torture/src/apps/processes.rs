@@ -10,12 +10,12 @@ pub(super) fn daemons() -> Vec<u32> {
 }
 
 pub(super) fn parent_shim(pid: u32) -> Option<u32> {
-    let parent = |&pid: &u32| status(pid).map(|(_, parent)| parent);
+    let parent = |&pid: &u32| state_and_parent(pid).map(|(_, parent)| parent);
     std::iter::successors(Some(pid), parent).find(|&pid| has_args(pid, &["shim"]))
 }
 
 pub(super) fn is_running(pid: u32) -> bool {
-    status(pid).is_some_and(|(state, _)| state != 'Z')
+    state_and_parent(pid).is_some_and(|(state, _)| state != 'Z')
 }
 
 /// Sends a signal. Ignores errors, since the process may have just exited.
@@ -58,7 +58,7 @@ fn has_args(pid: u32, words: &[&str]) -> bool {
 }
 
 /// Returns the process's state letter and parent pid.
-fn status(pid: u32) -> Option<(char, u32)> {
+fn state_and_parent(pid: u32) -> Option<(char, u32)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::history::{Millis, now};
-use super::project::{BUILT, ComponentVersion, SOURCE};
+use super::project::{BUILD_OUTPUT_FILE, ComponentVersion, SOURCE_FILE};
 use super::step::{AppComponent, ProjectId};
 
 /// The first argument that makes this binary run as the test program.
@@ -33,7 +33,7 @@ const CHECK_MS: Millis = 2000;
 const SHUTDOWN_MS: Millis = 700;
 
 /// The check's exit code, which no Synod command uses.
-pub(super) const CHECK_CODE: u8 = 42;
+pub(super) const CHECK_EXIT_CODE: u8 = 42;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct JournalEntry {
@@ -72,7 +72,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     let version: ComponentVersion =
         fs::read_to_string(version).unwrap_or_else(|_| version.clone()).parse()?;
     if component == AppComponent::Build
-        && fs::read_to_string(BUILT).is_ok_and(|built| built == version.to_string())
+        && fs::read_to_string(BUILD_OUTPUT_FILE).is_ok_and(|built| built == version.to_string())
     {
         return Ok(ExitCode::SUCCESS);
     }
@@ -87,10 +87,10 @@ async fn run_component(
     component: AppComponent,
     version: ComponentVersion,
 ) -> anyhow::Result<u8> {
-    let (mut term, mut fail) =
+    let (mut sigterm, mut fail_signal) =
         (signal(SignalKind::terminate())?, signal(SignalKind::user_defined1())?);
     let is_broken = version.is_broken && component != AppComponent::Build;
-    let data = (component == AppComponent::Db).then(open_data).transpose()?;
+    let data = (component == AppComponent::Db).then(open_data_lock_file).transpose()?;
     let mut is_second_owner = data.as_ref().is_some_and(|data| data.try_lock().is_err());
     if AppComponent::SERVICES.contains(&component) && !is_broken {
         match TcpListener::bind(format!("127.0.0.1:{}", std::env::var("PORT")?)).await {
@@ -112,14 +112,14 @@ async fn run_component(
         return Ok(1);
     }
     tokio::select! {
-        _ = term.recv() => append_to_journal(JournalEvent::Term)?,
-        _ = fail.recv() => return Ok(1),
+        _ = sigterm.recv() => append_to_journal(JournalEvent::Term)?,
+        _ = fail_signal.recv() => return Ok(1),
         code = work(component, version) => return code,
     }
     let mut shutdown = std::pin::pin!(simulate_work(SHUTDOWN_MS));
     loop {
         tokio::select! {
-            _ = term.recv() => append_to_journal(JournalEvent::Term)?,
+            _ = sigterm.recv() => append_to_journal(JournalEvent::Term)?,
             () = &mut shutdown => return Ok(143),
         }
     }
@@ -130,21 +130,21 @@ async fn work(component: AppComponent, version: ComponentVersion) -> anyhow::Res
         AppComponent::Api | AppComponent::Db | AppComponent::Web => std::future::pending().await,
         AppComponent::Build => {
             simulate_work(BUILD_MS).await;
-            let temp_file = format!(".{SOURCE}.{}", std::process::id());
+            let temp_file = format!(".{SOURCE_FILE}.{}", std::process::id());
             fs::write(&temp_file, version.to_string())?;
-            fs::rename(temp_file, BUILT)?;
+            fs::rename(temp_file, BUILD_OUTPUT_FILE)?;
         }
         AppComponent::Check => simulate_work(CHECK_MS).await,
         AppComponent::Migrate => simulate_work(TASK_MS).await,
     }
-    Ok(if component == AppComponent::Check { CHECK_CODE } else { 0 })
+    Ok(if component == AppComponent::Check { CHECK_EXIT_CODE } else { 0 })
 }
 
 async fn simulate_work(ms: Millis) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 
-fn open_data() -> anyhow::Result<File> {
+fn open_data_lock_file() -> anyhow::Result<File> {
     let data = Path::new("data");
     fs::create_dir_all(data)?;
     Ok(File::create(data.join("owner.db"))?)

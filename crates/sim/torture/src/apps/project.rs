@@ -12,8 +12,8 @@ use super::step::{AppComponent, ProjectId};
 
 /// The test program's name on the `PATH`.
 pub(super) const PROGRAM: &str = "torture-program";
-pub(super) const SOURCE: &str = "api.source";
-pub(super) const BUILT: &str = "api.built";
+pub(super) const SOURCE_FILE: &str = "api.source";
+pub(super) const BUILD_OUTPUT_FILE: &str = "api.built";
 
 /// A component's version, which each save increments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,8 +46,8 @@ pub(super) fn save(
         r#"app = "{project}"
 
 [service.api]
-build = "{build} {SOURCE}"
-run = "{api} {BUILT}"
+build = "{build} {SOURCE_FILE}"
+run = "{api} {BUILD_OUTPUT_FILE}"
 ports.http = "auto"
 {backoff}
 
@@ -75,8 +75,8 @@ needs = ["migrate"]
     );
     fs::create_dir_all(dir)?;
     let files = [
-        (".gitignore", format!("{BUILT}\ndata\n")),
-        (SOURCE, version(AppComponent::Api).to_string()),
+        (".gitignore", format!("{BUILD_OUTPUT_FILE}\ndata\n")),
+        (SOURCE_FILE, version(AppComponent::Api).to_string()),
         ("app.toml", manifest),
     ];
     for (name, text) in files {

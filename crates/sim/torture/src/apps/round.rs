@@ -24,14 +24,14 @@ pub(super) fn run(
         .into_iter()
         .flat_map(|project| AppComponent::DEPLOYED.map(|component| (project, component)))
     {
-        let is_broken = driver.history.version(project, component, now()).is_broken;
+        let is_broken = driver.history.version_at(project, component, now()).is_broken;
         fixes.extend(is_broken.then_some(AppStep::Edit(project, component)));
     }
-    for (before, kind) in [(fixes, CliCommand::UpDetached), (vec![], CliCommand::Down)] {
+    for (setup_steps, kind) in [(fixes, CliCommand::UpDetached), (vec![], CliCommand::Down)] {
         if violations.is_empty() {
-            let both =
+            let commands =
                 [AppStep::Run(1, ProjectId::Alpha, kind), AppStep::Run(2, ProjectId::Beta, kind)];
-            violations = execute_and_check(&mut driver, &[&before[..], &both].concat())?;
+            violations = execute_and_check(&mut driver, &[&setup_steps[..], &commands].concat())?;
         }
     }
     fs::write(dir.join("timeline.txt"), driver.history.timeline())?;

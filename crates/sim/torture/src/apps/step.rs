@@ -149,9 +149,10 @@ impl FromStr for AppStep {
     type Err = anyhow::Error;
 
     fn from_str(line: &str) -> anyhow::Result<Self> {
-        let wait = || line.strip_prefix("wait ")?.strip_suffix(" ms")?.parse().ok().map(Self::Wait);
-        let other = || Self::all().into_iter().find(|step| step.to_string() == line);
-        wait().or_else(other).with_context(|| {
+        let parse_wait =
+            || line.strip_prefix("wait ")?.strip_suffix(" ms")?.parse().ok().map(Self::Wait);
+        let parse_other = || Self::all().into_iter().find(|step| step.to_string() == line);
+        parse_wait().or_else(parse_other).with_context(|| {
             format!("`{line}` is not a valid step; docs/internals/torture.md lists them")
         })
     }

@@ -8,33 +8,39 @@ const TOLERANCE: Micros = 5_000;
 
 /// Checks every lease whose key was deleted.
 pub(crate) fn check(history: &ClientHistory, log: &CommittedLog) -> Vec<String> {
-    let seen = RevisionTimes::new(history);
-    history.leases.iter().filter_map(|record| check_lease(record, &seen, log).err()).collect()
+    let revision_times = RevisionTimes::new(history);
+    history
+        .leases
+        .iter()
+        .filter_map(|record| check_lease(record, &revision_times, log).err())
+        .collect()
 }
 
 fn check_lease(
     record: &LeaseRecord,
-    seen: &RevisionTimes,
+    revision_times: &RevisionTimes,
     log: &CommittedLog,
 ) -> Result<(), String> {
-    let ended = log.events().iter().find(|event| event.key == record.key && event.serial.is_none());
-    let Some((ended, at)) = ended.and_then(|event| Some((event, seen.first_seen(event.modified)?)))
+    let deletion =
+        log.events().iter().find(|event| event.key == record.key && event.serial.is_none());
+    let Some((deletion, deleted_at)) =
+        deletion.and_then(|event| Some((event, revision_times.first_seen(event.modified)?)))
     else {
         return Ok(());
     };
-    let last = record.renewed.iter().max().copied().unwrap_or(0);
-    let until = (last + record.ttl).min(record.revoked.unwrap_or(Micros::MAX));
-    if at + TOLERANCE >= until {
+    let last_renewal = record.renewed.iter().max().copied().unwrap_or(0);
+    let valid_until = (last_renewal + record.ttl).min(record.revoked.unwrap_or(Micros::MAX));
+    if deleted_at + TOLERANCE >= valid_until {
         return Ok(());
     }
     Err(format!(
-        "{}: the lease of {} was renewed at {last} µs for {} µs, but its key was deleted at \
-         revision {}, seen at {at} µs, {} µs too early",
+        "{}: the lease of {} was renewed at {last_renewal} µs for {} µs, but its key was deleted at \
+         revision {}, seen at {deleted_at} µs, {} µs too early",
         record.client,
         record.key,
         record.ttl,
-        ended.modified,
-        until - at
+        deletion.modified,
+        valid_until - deleted_at
     ))
 }
 
@@ -47,15 +53,15 @@ impl RevisionTimes {
             history.ops.iter().filter_map(|op| Some((op.completed, op.outcome.revision()?)));
         let from_watches =
             history.watches.iter().flat_map(|record| record.arrivals.iter().copied());
-        let mut all: Vec<_> = from_responses.chain(from_watches).collect();
-        all.sort_unstable();
+        let mut observations: Vec<_> = from_responses.chain(from_watches).collect();
+        observations.sort_unstable();
         let mut newest = 0;
-        all.retain(|(_, revision)| {
+        observations.retain(|(_, revision)| {
             let is_newer = *revision > newest;
             newest = newest.max(*revision);
             is_newer
         });
-        Self(all)
+        Self(observations)
     }
 
     fn first_seen(&self, revision: u64) -> Option<Micros> {

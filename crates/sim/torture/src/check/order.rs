@@ -11,17 +11,19 @@ use crate::history::{KvCall, KvOutcome, OpRecord};
 /// Checks every call against the newest revision that any client had seen when it was sent.
 pub(crate) fn check(ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
     // At equal timestamps the calls may overlap, so sends sort before responses.
-    let sent = ops.iter().enumerate().map(|(index, op)| (op.sent, false, index));
-    let completed = ops.iter().enumerate().map(|(index, op)| (op.completed, true, index));
-    let mut events: Vec<_> = sent.chain(completed).collect();
+    let sends = ops.iter().enumerate().map(|(index, op)| (op.sent, false, index));
+    let responses = ops.iter().enumerate().map(|(index, op)| (op.completed, true, index));
+    let mut events: Vec<_> = sends.chain(responses).collect();
     events.sort_unstable();
-    let (mut known, mut known_by) = (0, 0);
+    let (mut newest_revision, mut newest_op_index) = (0, 0);
     let mut violations = Vec::new();
     for (_, is_response, index) in events {
         let op = &ops[index];
         if is_response {
-            if let Some(revision) = op.outcome.revision().filter(|revision| *revision > known) {
-                (known, known_by) = (revision, index);
+            if let Some(revision) =
+                op.outcome.revision().filter(|revision| *revision > newest_revision)
+            {
+                (newest_revision, newest_op_index) = (revision, index);
             }
             continue;
         }
@@ -32,15 +34,15 @@ pub(crate) fn check(ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
         };
         let may_be_stale = matches!(op.call, KvCall::Get { may_be_stale: true, .. });
         let Some(revision) = revision.filter(|_| !may_be_stale) else { continue };
-        if revision < known || is_write && revision == known {
-            let before = &ops[known_by];
+        if revision < newest_revision || is_write && revision == newest_revision {
+            let earlier_op = &ops[newest_op_index];
             violations.push(format!(
                 "{}: {:?} went back in time: it ran at revision {revision}, but before it was \
-                 sent {} had seen revision {known}, {} µs earlier",
+                 sent {} had seen revision {newest_revision}, {} µs earlier",
                 op.client,
                 op.call,
-                before.client,
-                op.sent - before.completed
+                earlier_op.client,
+                op.sent - earlier_op.completed
             ));
         }
     }

@@ -9,17 +9,17 @@ use crate::history::{KeyVersion, KvCall, KvOutcome, OpRecord};
 
 /// Search budget per key, in configurations. Keys that exceed it are still covered by
 /// [`order`](super::order).
-const VISITS_MAX: u64 = 200_000;
+const SEARCH_STATES_MAX: u64 = 200_000;
 
 pub(crate) fn check(ops: &[OpRecord]) -> Vec<String> {
-    let mut keys: BTreeMap<&str, Vec<RegisterStep>> = BTreeMap::new();
+    let mut steps_by_key: BTreeMap<&str, Vec<RegisterStep>> = BTreeMap::new();
     for (index, op) in ops.iter().enumerate() {
         let is_known = !matches!(op.outcome, KvOutcome::Unknown(_));
         // Double the timestamps, so that a send sorts before a response at the same time.
         let returned = if is_known { 2 * op.completed + 1 } else { u64::MAX };
         for (key, effect) in effects(op) {
             let (invoked, id) = (2 * op.sent, OpId(index as u64));
-            keys.entry(key).or_default().push(RegisterStep {
+            steps_by_key.entry(key).or_default().push(RegisterStep {
                 client: 0,
                 op: id,
                 effect,
@@ -28,8 +28,8 @@ pub(crate) fn check(ops: &[OpRecord]) -> Vec<String> {
             });
         }
     }
-    let violations = keys.iter().filter_map(|(key, steps)| {
-        let step = check_linearizable(steps, VISITS_MAX).err()?;
+    let violations = steps_by_key.iter().filter_map(|(key, steps)| {
+        let step = check_linearizable(steps, SEARCH_STATES_MAX).err()?;
         let op = &ops[usize::try_from(step.op.0).expect("op id is an index")];
         Some(format!(
             "the {} calls on {key} are not linearizable; the search fails at {}'s {:?}, which \
@@ -85,8 +85,8 @@ mod tests {
             op(20, get("a"), KvOutcome::Read { revision: 9, found: vec![event("a", serial, 9)] })
         };
         let writes = [op(0, put("a", 1), applied(5)), op(10, put("a", 2), applied(6))];
-        let with = |read| [writes.to_vec(), vec![read]].concat();
-        assert_eq!(check(&with(read(1))).len(), 1);
-        assert_eq!(check(&with(read(2))).len(), 0);
+        let writes_then = |read| [writes.to_vec(), vec![read]].concat();
+        assert_eq!(check(&writes_then(read(1))).len(), 1);
+        assert_eq!(check(&writes_then(read(2))).len(), 0);
     }
 }

@@ -11,7 +11,7 @@ pub(crate) fn check(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<S
         let reason = check_op(op, log).err()?;
         Some(format!("{}: {:?} returned {:?}: {reason}", op.client, op.call, op.outcome))
     });
-    violations.chain(unexplained(prefix, ops, log)).collect()
+    violations.chain(check_unexplained_events(prefix, ops, log)).collect()
 }
 
 fn check_op(op: &OpRecord, log: &CommittedLog) -> Result<(), String> {
@@ -95,7 +95,7 @@ fn check_equal<'a>(
 }
 
 /// Reports events that no call can have caused.
-fn unexplained(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
+fn check_unexplained_events(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
     let serials: BTreeSet<u64> = ops.iter().filter_map(OpRecord::serial).collect();
     let mut deletions: BTreeMap<&str, usize> = BTreeMap::new();
     for op in ops {
@@ -109,7 +109,7 @@ fn unexplained(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<String
         }
     }
     let events = log.events().iter().filter(|event| event.key.starts_with(prefix));
-    let unasked = events.filter(|event| match event.serial {
+    let unexplained_events = events.filter(|event| match event.serial {
         Some(serial) => !serials.contains(&serial),
         None => match deletions.get_mut(event.key.as_str()) {
             Some(remaining) if *remaining > 0 => {
@@ -119,7 +119,7 @@ fn unexplained(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<String
             _ => true,
         },
     });
-    unasked.map(|event| format!("no call explains {event:?}")).collect()
+    unexplained_events.map(|event| format!("no call explains {event:?}")).collect()
 }
 
 #[cfg(test)]

@@ -4,19 +4,23 @@
 use crate::committed_log::CommittedLog;
 use crate::history::{KeyVersion, WatchRecord};
 
-pub(crate) fn check(all: &[WatchRecord], log: &CommittedLog) -> Vec<String> {
-    all.iter().filter_map(|record| check_watcher(record, log).err()).collect()
+pub(crate) fn check(records: &[WatchRecord], log: &CommittedLog) -> Vec<String> {
+    records.iter().filter_map(|record| check_watcher(record, log).err()).collect()
 }
 
 fn check_watcher(record: &WatchRecord, log: &CommittedLog) -> Result<(), String> {
     let name = &record.client;
-    let last = log.events().last().map_or(0, |event| event.modified);
+    let last_revision = log.events().last().map_or(0, |event| event.modified);
     let is_in_range = |event: &&KeyVersion| {
-        let (from, before) = &record.range;
-        (record.from..=last).contains(&event.modified) && event.key >= *from && event.key < *before
+        let (from, range_end) = &record.range;
+        (record.from..=last_revision).contains(&event.modified)
+            && event.key >= *from
+            && event.key < *range_end
     };
     let mut expected = log.events().iter().filter(is_in_range);
-    for (index, event) in record.events.iter().filter(|event| event.modified <= last).enumerate() {
+    for (index, event) in
+        record.events.iter().filter(|event| event.modified <= last_revision).enumerate()
+    {
         match expected.next() {
             Some(expected) if expected == event => (),
             Some(expected) => {
@@ -34,10 +38,10 @@ fn check_watcher(record: &WatchRecord, log: &CommittedLog) -> Result<(), String>
             pair[0].1, pair[1].1
         ));
     }
-    let broken = record.bookmarks.iter().find(|(revision, count)| {
+    let early_bookmark = record.bookmarks.iter().find(|(revision, count)| {
         record.events.get(*count).is_some_and(|event| event.modified <= *revision)
     });
-    match broken {
+    match early_bookmark {
         Some((revision, count)) => Err(format!(
             "{name}: a progress notification for revision {revision} was followed by {:?}",
             record.events[*count]

@@ -137,8 +137,10 @@ impl LoadClient {
                 }
                 Self::Native(client) => {
                     let delete = DeleteRange::new(client.keyspace, KeyRange::key(key));
-                    let is_own = KeyCheck::CreateRevision(CompareOp::Equal, Revision::new(token));
-                    let txn = Txn::new(vec![Op::Delete(delete)]).when(client.compare(key, is_own));
+                    let token_matches =
+                        KeyCheck::CreateRevision(CompareOp::Equal, Revision::new(token));
+                    let txn =
+                        Txn::new(vec![Op::Delete(delete)]).when(client.compare(key, token_matches));
                     let _ = client.store.txn(txn).await;
                 }
             }

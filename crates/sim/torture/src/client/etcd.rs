@@ -70,12 +70,12 @@ impl EtcdLoadClient {
             KvCall::Delete { key } => {
                 let delete = DeleteRangeRequest { key: key.clone().into(), ..Default::default() };
                 let response = kv.delete_range(delete).await?.into_inner();
-                Ok(written(response.header.as_ref(), response.deleted > 0, Vec::new()))
+                Ok(write_outcome(response.header.as_ref(), response.deleted > 0, Vec::new()))
             }
             KvCall::Put { keys, serial, len } if keys.len() == 1 => {
                 let response =
                     kv.put(put(&keys[0], encode_value(*serial, *len))).await?.into_inner();
-                Ok(written(response.header.as_ref(), true, Vec::new()))
+                Ok(write_outcome(response.header.as_ref(), true, Vec::new()))
             }
             KvCall::Put { keys, serial, len } => {
                 let puts = keys
@@ -84,14 +84,14 @@ impl EtcdLoadClient {
                 txn(&mut kv, None, puts.collect(), None).await
             }
             KvCall::Swap { key, expected, serial } => {
-                let is_same = TargetUnion::ModRevision(signed(*expected));
-                let compare = compare(key, CompareTarget::Mod, is_same);
+                let expected_revision = TargetUnion::ModRevision(signed(*expected));
+                let compare = compare(key, CompareTarget::Mod, expected_revision);
                 let put = Request::RequestPut(put(key, encode_value(*serial, 0)));
                 txn(&mut kv, Some(compare), vec![put], Some(get(key))).await
             }
             KvCall::Guarded { lock, token, key, serial } => {
-                let is_held = TargetUnion::CreateRevision(signed(*token));
-                let compare = compare(lock, CompareTarget::Create, is_held);
+                let expected_token = TargetUnion::CreateRevision(signed(*token));
+                let compare = compare(lock, CompareTarget::Create, expected_token);
                 let put = Request::RequestPut(put(key, encode_value(*serial, 0)));
                 txn(&mut kv, Some(compare), vec![put], None).await
             }
@@ -124,7 +124,7 @@ async fn txn(
         Some(Response::ResponseRange(range)) => Some(range.kvs.iter().map(key_version).collect()),
         _ => None,
     });
-    Ok(written(response.header.as_ref(), response.succeeded, found.unwrap_or_default()))
+    Ok(write_outcome(response.header.as_ref(), response.succeeded, found.unwrap_or_default()))
 }
 
 fn compare(key: &str, target: CompareTarget, value: TargetUnion) -> Compare {
@@ -145,7 +145,11 @@ fn put(key: &str, value: String) -> PutRequest {
     PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() }
 }
 
-fn written(header: Option<&ResponseHeader>, is_applied: bool, found: Vec<KeyVersion>) -> KvOutcome {
+fn write_outcome(
+    header: Option<&ResponseHeader>,
+    is_applied: bool,
+    found: Vec<KeyVersion>,
+) -> KvOutcome {
     KvOutcome::Written { revision: Some(revision(header)), is_applied, found }
 }
 

@@ -18,19 +18,19 @@ pub(crate) async fn run(
     mut rng: Xoshiro256,
     round: RoundContext,
 ) -> Vec<LeaseRecord> {
-    let mut all = Vec::new();
+    let mut records = Vec::new();
     while !round.is_over() {
         // Use a new key even after a failed attempt, which may still have written its key.
-        let key = format!("{}{name}/{}", round.lease_prefix(), round.serial());
-        match hold(&name, &mut client, &mut rng, &round, key).await {
-            Some(record) => all.push(record),
+        let key = format!("{}{name}/{}", round.lease_prefix(), round.allocate_serial());
+        match hold_lease(&name, &mut client, &mut rng, &round, key).await {
+            Some(record) => records.push(record),
             None => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
-    all
+    records
 }
 
-async fn hold(
+async fn hold_lease(
     name: &str,
     client: &mut LoadClient,
     rng: &mut Xoshiro256,
@@ -38,12 +38,12 @@ async fn hold(
     key: String,
 ) -> Option<LeaseRecord> {
     let ttl = TTL_MIN_S + rng.below(3);
-    let granted = round.clock.now();
+    let grant_sent_at = round.clock.now();
     let lease = client.grant(Duration::from_secs(ttl)).await?;
-    client.attach(&key, round.serial(), lease).await?;
+    client.attach(&key, round.allocate_serial(), lease).await?;
     let ttl: Micros = ttl * 1_000_000;
     let mut record =
-        LeaseRecord { client: name.into(), key, ttl, renewed: vec![granted], revoked: None };
+        LeaseRecord { client: name.into(), key, ttl, renewed: vec![grant_sent_at], revoked: None };
     for _ in 0..rng.below(6) {
         // Some renewals deliberately come after the TTL.
         tokio::time::sleep(Duration::from_micros(ttl / 4 + rng.below(ttl))).await;

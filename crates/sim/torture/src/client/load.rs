@@ -56,7 +56,7 @@ impl RoundContext {
     }
 
     /// Returns a unique serial for a write.
-    pub(crate) fn serial(&self) -> Serial {
+    pub(crate) fn allocate_serial(&self) -> Serial {
         self.next_serial.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -67,9 +67,9 @@ impl RoundContext {
     /// Returns whether a watcher has reached the round's last revision or timed out.
     pub(crate) fn is_watch_done(&self, record: &WatchRecord) -> bool {
         let last = self.last_revision.load(Ordering::Relaxed);
-        let is_last =
+        let has_caught_up =
             last > 0 && record.arrivals.last().is_some_and(|(_, revision)| *revision >= last);
-        is_last || self.is_timed_out.load(Ordering::Relaxed)
+        has_caught_up || self.is_timed_out.load(Ordering::Relaxed)
     }
 }
 
@@ -97,7 +97,7 @@ impl LoadGenerator {
     pub(crate) fn start(
         members: &[(String, String)],
         pbft: Option<PbftClients>,
-        first: u64,
+        first_revision: u64,
         rng: &mut Xoshiro256,
         round: RoundContext,
     ) -> Self {
@@ -113,15 +113,16 @@ impl LoadGenerator {
             load.start_worker(format!("native-{number}"), None, rng);
         }
         load.start_lease_and_lock_clients(rng);
-        load.start_watchers(first, rng);
+        load.start_watchers(first_revision, rng);
         load
     }
 
     /// Returns the addresses for one protocol, rotated to start at `member`.
     fn addresses(&self, is_etcd: bool, member: usize) -> Vec<String> {
-        let pick = |(etcd, native): &(String, String)| if is_etcd { etcd } else { native }.clone();
-        let (before, from) = self.members.split_at(member % self.members.len());
-        from.iter().chain(before).map(pick).collect()
+        let select_address =
+            |(etcd, native): &(String, String)| if is_etcd { etcd } else { native }.clone();
+        let (head, tail) = self.members.split_at(member % self.members.len());
+        tail.iter().chain(head).map(select_address).collect()
     }
 
     /// Connects an etcd client to `member`, or a native client if it is `None`.
@@ -161,13 +162,14 @@ impl LoadGenerator {
                 (self.client(member), rng.fork(3), self.round.clone());
             let name = format!("lock-{number}");
             self.workers.spawn_local(async move {
-                let (held, ops) = locks::run(name, lock, client.await, client_rng, round).await;
-                ClientOutput::Locks(held, ops)
+                let (lock_records, ops) =
+                    locks::run(name, lock, client.await, client_rng, round).await;
+                ClientOutput::Locks(lock_records, ops)
             });
         }
     }
 
-    fn start_watchers(&mut self, first: u64, rng: &mut Xoshiro256) {
+    fn start_watchers(&mut self, first_revision: u64, rng: &mut Xoshiro256) {
         let all_keys = ("\0".to_owned(), "~".to_owned());
         let some_keys = (self.round.key_prefix(), format!("{}020", self.round.key_prefix()));
         let record = |client: String, range: &(String, String), from| WatchRecord {
@@ -182,9 +184,9 @@ impl LoadGenerator {
                 switches_members: number >= 4,
             };
             let (range, from) = match number {
-                1 => (&some_keys, first),
+                1 => (&some_keys, first_revision),
                 2 => (&all_keys, 0),
-                _ => (&all_keys, first),
+                _ => (&all_keys, first_revision),
             };
             let record = record(format!("watcher-{number}"), range, from);
             let (members, client_rng, round) =
@@ -193,7 +195,7 @@ impl LoadGenerator {
             self.watchers.spawn_local(async move { ClientOutput::Watch(run.await) });
         }
         for (number, range) in [&all_keys, &some_keys].into_iter().enumerate() {
-            let record = record(format!("native-watcher-{number}"), range, first);
+            let record = record(format!("native-watcher-{number}"), range, first_revision);
             let (members, round) = (self.addresses(false, number), self.round.clone());
             let run = watcher::run_native(record, members, self.pbft.clone(), round);
             self.watchers.spawn_local(async move { ClientOutput::Watch(run.await) });
@@ -211,8 +213,8 @@ impl LoadGenerator {
         while let Some(output) = self.workers.join_next().await {
             history.merge(output.context("a client task panicked")?);
         }
-        let last = self.write_last(&mut history).await?;
-        self.round.last_revision.store(last, Ordering::Relaxed);
+        let last_revision = self.write_end_marker(&mut history).await?;
+        self.round.last_revision.store(last_revision, Ordering::Relaxed);
         let watchers = async {
             while let Some(output) = self.watchers.join_next().await {
                 history.merge(output.context("a watcher task panicked")?);
@@ -230,23 +232,23 @@ impl LoadGenerator {
             result = watchers => result?,
             () = stop_watchers => (),
         }
-        Ok((history, last))
+        Ok((history, last_revision))
     }
 
-    async fn write_last(&self, history: &mut ClientHistory) -> anyhow::Result<u64> {
+    async fn write_end_marker(&self, history: &mut ClientHistory) -> anyhow::Result<u64> {
         let mut client = self.client(Some(0)).await;
         for _ in 0..20 {
             let keys = vec![format!("{}000", self.round.key_prefix())];
-            let call = KvCall::Put { keys, serial: self.round.serial(), len: 0 };
+            let call = KvCall::Put { keys, serial: self.round.allocate_serial(), len: 0 };
             let sent = self.round.clock.now();
             let outcome = client.call(&call).await;
             let completed = self.round.clock.now();
-            let written = match &outcome {
+            let written_revision = match &outcome {
                 KvOutcome::Written { revision, .. } => *revision,
                 _ => None,
             };
             history.ops.push(OpRecord { client: "last".into(), sent, completed, call, outcome });
-            if let Some(revision) = written {
+            if let Some(revision) = written_revision {
                 return Ok(revision);
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -258,8 +260,8 @@ impl LoadGenerator {
 impl ClientHistory {
     fn merge(&mut self, output: ClientOutput) {
         match output {
-            ClientOutput::Locks(held, ops) => {
-                self.locks.extend(held);
+            ClientOutput::Locks(lock_records, ops) => {
+                self.locks.extend(lock_records);
                 self.ops.extend(ops);
             }
             ClientOutput::Leases(record) => self.leases.extend(record),

@@ -22,16 +22,16 @@ pub(crate) async fn run(
     mut rng: Xoshiro256,
     round: RoundContext,
 ) -> (Vec<LockRecord>, Vec<OpRecord>) {
-    let (mut all, mut ops) = (Vec::new(), Vec::new());
+    let (mut records, mut ops) = (Vec::new(), Vec::new());
     while !round.is_over() {
-        let held = hold(&client_name, name, &mut client, &mut rng, &round, &mut ops).await;
-        all.extend(held);
+        let record = hold_lock(&client_name, name, &mut client, &mut rng, &round, &mut ops).await;
+        records.extend(record);
         tokio::time::sleep(Duration::from_millis(50 + rng.below(150))).await;
     }
-    (all, ops)
+    (records, ops)
 }
 
-async fn hold(
+async fn hold_lock(
     client_name: &str,
     name: &str,
     client: &mut LoadClient,
@@ -40,20 +40,20 @@ async fn hold(
     ops: &mut Vec<OpRecord>,
 ) -> Option<LockRecord> {
     let lock = format!("{}{name}", round.lock_prefix());
-    let granted = round.clock.now();
+    let grant_sent_at = round.clock.now();
     let lease = client.grant(TTL).await?;
-    let Some((key, token)) = client.lock(&lock, round.serial(), lease).await else {
+    let Some((key, token)) = client.lock(&lock, round.allocate_serial(), lease).await else {
         client.revoke(lease).await;
         return None;
     };
     let from = round.clock.now();
-    let until = granted + TTL.as_micros() as Micros;
+    let until = grant_sent_at + TTL.as_micros() as Micros;
     let mut guarded = Vec::new();
     for _ in 0..1 + rng.below(3) {
         let is_late = rng.below(20) == 0;
         let delay = if is_late { TTL } else { Duration::from_millis(rng.below(100)) };
         tokio::time::sleep(delay).await;
-        let serial = round.serial();
+        let serial = round.allocate_serial();
         let call = KvCall::Guarded {
             lock: key.clone(),
             token,

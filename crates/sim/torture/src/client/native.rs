@@ -48,10 +48,10 @@ impl PbftClients {
 
     /// Reports members that a client caught lying. All members are honest here, so each report is a
     /// bug.
-    pub(crate) fn accusations(&self) -> Vec<String> {
-        let liars: BTreeSet<_> =
+    pub(crate) fn faulty_member_violations(&self) -> Vec<String> {
+        let faulty_members: BTreeSet<_> =
             self.clients.borrow().iter().flat_map(PbftClient::faulty_members).collect();
-        liars
+        faulty_members
             .iter()
             .map(|name| format!("{name} signed a different result than the other members"))
             .collect()

@@ -23,7 +23,7 @@ pub(crate) struct EtcdWatchStream {
 }
 
 impl EtcdWatchStream {
-    pub(crate) async fn open(create: WatchCreateRequest, member: Channel) -> Result<Self, Status> {
+    pub(crate) async fn open(create: WatchCreateRequest, channel: Channel) -> Result<Self, Status> {
         let request = |union| WatchRequest { request_union: Some(union) };
         let create = request(RequestUnion::CreateRequest(create));
         let progress = move |()| async move {
@@ -33,7 +33,7 @@ impl EtcdWatchStream {
         };
         let (close_tx, close_rx) = oneshot::channel::<()>();
         let requests = stream::iter([create]).chain(stream::unfold((), progress).boxed());
-        let response = WatchClient::new(member).watch(requests.take_until(close_rx)).await?;
+        let response = WatchClient::new(channel).watch(requests.take_until(close_rx)).await?;
         Ok(Self { responses: response.into_inner(), _close_tx: close_tx })
     }
 

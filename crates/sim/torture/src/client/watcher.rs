@@ -54,8 +54,11 @@ pub(crate) async fn run_etcd(
         };
         // Cancel safe: received events are already recorded, and the next member resends those in
         // flight.
-        let _ = tokio::time::timeout(lifetime, follow(&mut stream, &mut record, behavior, &round))
-            .await;
+        let _ = tokio::time::timeout(
+            lifetime,
+            record_responses(&mut stream, &mut record, behavior, &round),
+        )
+        .await;
         record.resumed += 1;
     }
     record
@@ -79,7 +82,7 @@ fn next_revision(record: &WatchRecord) -> u64 {
 }
 
 /// Records responses until the stream ends, times out or reaches the last revision.
-async fn follow(
+async fn record_responses(
     stream: &mut EtcdWatchStream,
     record: &mut WatchRecord,
     behavior: WatcherBehavior,
@@ -94,11 +97,11 @@ async fn follow(
             return;
         }
         if response.events.is_empty() {
-            let reached = revision(response.header.as_ref());
+            let header_revision = revision(response.header.as_ref());
             match response.created {
-                true if record.from == 0 => record.from = reached + 1,
+                true if record.from == 0 => record.from = header_revision + 1,
                 true => (),
-                false => record.bookmarks.push((reached, record.events.len())),
+                false => record.bookmarks.push((header_revision, record.events.len())),
             }
             continue;
         }
@@ -134,10 +137,10 @@ pub(crate) async fn run_native(
 ) -> WatchRecord {
     while !round.is_watch_done(&record) {
         let client = native::NativeLoadClient::connect(&members, pbft.as_ref()).await;
-        let (from, before) = record.range.clone();
+        let (from, range_end) = record.range.clone();
         let request = synod_store::WatchRequest {
             keyspace: client.keyspace,
-            range: KeyRange::Span(from.as_str().into(), before.as_str().into()),
+            range: KeyRange::Span(from.as_str().into(), range_end.as_str().into()),
             from: Some(Revision::new(next_revision(&record))),
         };
         let Ok(mut watch) = client.store.watch(request).await else { continue };

@@ -49,15 +49,15 @@ fn random_call(
         38..48 => KvCall::Delete { key },
         48..68 => {
             let expected = mod_revisions.get(&key).copied().unwrap_or(0);
-            KvCall::Swap { key, expected, serial: round.serial() }
+            KvCall::Swap { key, expected, serial: round.allocate_serial() }
         }
         68..80 if key != other => {
-            KvCall::Put { keys: vec![key, other], serial: round.serial(), len: 0 }
+            KvCall::Put { keys: vec![key, other], serial: round.allocate_serial(), len: 0 }
         }
         // Some values are large, to vary message and batch sizes.
         _ => {
             let len = if rng.below(20) == 0 { 16 << 10 } else { 100 };
-            KvCall::Put { keys: vec![key], serial: round.serial(), len }
+            KvCall::Put { keys: vec![key], serial: round.allocate_serial(), len }
         }
     }
 }

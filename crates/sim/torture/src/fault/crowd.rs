@@ -13,21 +13,27 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     ctx.cluster.wait_until_healthy().await?;
     let index = ctx.random_member();
     let endpoint = format!("http://{}", ctx.cluster.addresses()[index].0);
-    let join = ctx.cluster.peer_url(index);
+    let join_url = ctx.cluster.peer_url(index);
     let names = ["crowd-1", "crowd-2"];
     ctx.log(&format!("{} join at once", names.join(" and ")));
     let dir = ctx.cluster.env.dir.clone();
     let mut extras = Vec::new();
     for (number, name) in names.iter().enumerate() {
         let member = (index + 1 + number) % RAFT_MEMBERS;
-        extras.push(ctx.cluster.spawn_extra(member, name, &dir.join(name), &["--join", &join])?);
+        extras.push(ctx.cluster.spawn_extra(
+            member,
+            name,
+            &dir.join(name),
+            &["--join", &join_url],
+        )?);
     }
-    let list = ["member", "--endpoint", &endpoint, "list", "--output", "json"];
+    let list_args = ["member", "--endpoint", &endpoint, "list", "--output", "json"];
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
-        let listed: serde_json::Value = serde_json::from_str(&ctx.cluster.synod(&list).await?)?;
+        let member_list: serde_json::Value =
+            serde_json::from_str(&ctx.cluster.synod(&list_args).await?)?;
         let is_voter = |name: &&str| {
-            let members = listed["members"].as_array().into_iter().flatten();
+            let members = member_list["members"].as_array().into_iter().flatten();
             members
                 .into_iter()
                 .any(|member| member["name"] == **name && member["is_learner"] == false)
@@ -37,7 +43,7 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         }
         ensure!(
             Instant::now() < deadline,
-            "timed out waiting for both new members to become voters: {listed}"
+            "timed out waiting for both new members to become voters: {member_list}"
         );
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

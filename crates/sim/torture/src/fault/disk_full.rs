@@ -7,9 +7,9 @@ use crate::network::RAFT_MEMBERS;
 
 pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     let disk = ctx.cluster.env.disk.clone().expect("checked by `unsupported_reason`");
-    let (victim, left) = (RAFT_MEMBERS - 1, ctx.rng.below(4 << 20));
-    ctx.log(&format!("{} has {} KiB left", ctx.name(victim), left >> 10));
-    disk.fill(left)?;
+    let (victim, free_bytes) = (RAFT_MEMBERS - 1, ctx.rng.below(4 << 20));
+    ctx.log(&format!("{} has {} KiB left", ctx.member_name(victim), free_bytes >> 10));
+    disk.fill(free_bytes)?;
     bulk::write(&ctx.cluster.addresses()).await;
     ctx.sleep_random(500..3_000).await;
     disk.free()?;

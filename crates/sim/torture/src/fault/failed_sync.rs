@@ -10,7 +10,7 @@ use crate::network::RAFT_MEMBERS;
 pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     let disk = ctx.cluster.env.disk.clone().expect("checked by `unsupported_reason`");
     let victim = RAFT_MEMBERS - 1;
-    ctx.log(&format!("writes of {} do not reach its disk", ctx.name(victim)));
+    ctx.log(&format!("writes of {} do not reach its disk", ctx.member_name(victim)));
     disk.fill_pool()?;
     bulk::write(&ctx.cluster.addresses()).await;
     ctx.sleep_random(500..3_000).await;
@@ -20,7 +20,7 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         ctx.cluster.restart(index)?;
     }
     ctx.sleep_random(1_000..6_000).await;
-    ctx.log(&format!("the machine of {} restarts", ctx.name(victim)));
+    ctx.log(&format!("the machine of {} restarts", ctx.member_name(victim)));
     match ctx.rng.below(2) {
         0 => ctx.cluster.kill(victim)?,
         _ => ctx.cluster.stop(victim).await?,

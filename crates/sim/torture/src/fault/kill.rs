@@ -7,7 +7,7 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         0 => (0..ctx.cluster.env.member_count).collect(),
         _ => vec![ctx.pick_victim().await],
     };
-    let names: Vec<String> = victims.iter().map(|index| ctx.name(*index)).collect();
+    let names: Vec<String> = victims.iter().map(|index| ctx.member_name(*index)).collect();
     ctx.log(&names.join(", "));
     victims.iter().try_for_each(|index| ctx.cluster.kill(*index))?;
     ctx.sleep_random(0..3_000).await;

@@ -22,11 +22,11 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
 /// Removes a stopped member and starts its replacement.
 pub(super) async fn replace(ctx: &mut FaultContext<'_>, victim: usize) -> anyhow::Result<()> {
     let other = (victim + 1) % RAFT_MEMBERS;
-    let old = ctx.name(victim);
+    let old_name = ctx.member_name(victim);
     let endpoint = format!("http://{}", ctx.cluster.addresses()[other].0);
     let member_command =
         |args: &'static [&'static str]| [&["member", "--endpoint", &endpoint], args].concat();
-    ctx.cluster.synod(&[&member_command(&["remove"])[..], &[&old]].concat()).await?;
+    ctx.cluster.synod(&[&member_command(&["remove"])[..], &[&old_name]].concat()).await?;
     let is_learner = ctx.rng.below(2) == 0;
     if is_learner {
         let url = ctx.cluster.peer_url(victim);
@@ -35,10 +35,10 @@ pub(super) async fn replace(ctx: &mut FaultContext<'_>, victim: usize) -> anyhow
     // Make the peers compact their logs, so that the new member needs a snapshot.
     bulk::write(&ctx.cluster.addresses()).await;
     ctx.cluster.replace(victim, other)?;
-    let new = ctx.name(victim);
-    ctx.log(&format!("{old} is removed, {new} takes its place"));
+    let new_name = ctx.member_name(victim);
+    ctx.log(&format!("{old_name} is removed, {new_name} takes its place"));
     if is_learner {
-        promote(ctx, &[&member_command(&["promote"])[..], &[&new]].concat()).await?;
+        promote(ctx, &[&member_command(&["promote"])[..], &[&new_name]].concat()).await?;
     }
     ctx.cluster.wait_until_healthy().await.map(drop)
 }

@@ -4,7 +4,7 @@ use super::FaultContext;
 
 pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     let victim = ctx.pick_victim().await;
-    let name = ctx.name(victim);
+    let name = ctx.member_name(victim);
     let others: Vec<usize> =
         (0..ctx.cluster.env.member_count).filter(|index| *index != victim).collect();
     let network = ctx.cluster.env.network.clone();
@@ -24,7 +24,7 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         3 => {
             network.cut(victim, others[0])?;
             network.cut(others[0], victim)?;
-            format!("{name} and {} are partitioned", ctx.name(others[0]))
+            format!("{name} and {} are partitioned", ctx.member_name(others[0]))
         }
         _ => {
             for other in others {

@@ -6,9 +6,9 @@ use super::FaultContext;
 
 pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     let victim = ctx.pick_victim().await;
-    let time = ctx.random_duration(300..6_000);
-    ctx.log(&format!("{} for {time:?}", ctx.name(victim)));
+    let duration = ctx.random_duration(300..6_000);
+    ctx.log(&format!("{} for {duration:?}", ctx.member_name(victim)));
     ctx.cluster.signal(victim, Signal::STOP)?;
-    tokio::time::sleep(time).await;
+    tokio::time::sleep(duration).await;
     ctx.cluster.signal(victim, Signal::CONT)
 }

@@ -12,7 +12,7 @@ use crate::network::RAFT_MEMBERS;
 pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     ctx.cluster.wait_until_healthy().await?;
     let index = ctx.pick_victim().await;
-    let (name, other) = (ctx.name(index), (index + 1) % RAFT_MEMBERS);
+    let (name, other) = (ctx.member_name(index), (index + 1) % RAFT_MEMBERS);
     let id = ctx
         .cluster
         .status(index)
@@ -39,7 +39,7 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     }
     fs::remove_dir_all(&saved_dir)?;
     copy_dir(&ctx.cluster.data_dir(other), &saved_dir)?;
-    ctx.log(&format!("{name} comes back with a copy of {}'s directory", ctx.name(other)));
+    ctx.log(&format!("{name} comes back with a copy of {}'s directory", ctx.member_name(other)));
     let output = ctx.cluster.spawn_extra(index, &name, &saved_dir, &[])?.wait_for_exit().await?;
     // A copy of a log that is being written may have a gap.
     let is_expected = output.contains("runs already") || output.contains("can't be opened");
@@ -68,15 +68,15 @@ fn copy_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, copied) = (entry.file_type()?, to.join(entry.file_name()));
+        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
         if kind.is_dir() {
-            copy_dir(&entry.path(), &copied)?;
+            copy_dir(&entry.path(), &target)?;
         } else if kind.is_file()
-            && let Err(error) = fs::copy(entry.path(), &copied)
+            && let Err(error) = fs::copy(entry.path(), &target)
             // A member removes its old files while it runs.
             && error.kind() != std::io::ErrorKind::NotFound
         {
-            return Err(error).with_context(|| copied.display().to_string());
+            return Err(error).with_context(|| target.display().to_string());
         }
     }
     Ok(())

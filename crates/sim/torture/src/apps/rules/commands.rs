@@ -5,7 +5,7 @@ use crate::apps::history::{CommandRecord, Millis, NEVER, describe_exit};
 use crate::apps::intents::{
     CommandIntent, EFFECT_DELAY_MS, IntentGoal, ProjectIntents, loses_daemon,
 };
-use crate::apps::program::CHECK_CODE;
+use crate::apps::program::CHECK_EXIT_CODE;
 use crate::apps::step::{AppComponent, AppStep, CliCommand, VictimProcess};
 
 /// Exceeds the longest `--wait` plus two builds and a pause.
@@ -19,9 +19,9 @@ pub(super) fn check(intents: &ProjectIntents<'_>, now: Millis) -> Vec<RuleViolat
             "does not exit".to_owned()
         } else if command.ended == NEVER {
             return None;
-        } else if !allowed_codes(intents, index, command).contains(&command.code) {
-            format!("exits with the wrong code: {}", describe_exit(command.code))
-        } else if command.code == Some(0) && !postcondition_holds(intents, index, command) {
+        } else if !allowed_codes(intents, index, command).contains(&command.exit_code) {
+            format!("exits with the wrong code: {}", describe_exit(command.exit_code))
+        } else if command.exit_code == Some(0) && !postcondition_holds(intents, index, command) {
             "succeeds before it has taken effect".to_owned()
         } else {
             return None;
@@ -32,11 +32,11 @@ pub(super) fn check(intents: &ProjectIntents<'_>, now: Millis) -> Vec<RuleViolat
 }
 
 fn is_late(command: &CommandRecord, now: Millis) -> bool {
-    let due = match command.kind {
+    let timeout_start = match command.kind {
         CliCommand::Up => command.interrupts.first().map_or(NEVER, |(at, _)| *at),
         _ => command.started,
     };
-    command.ended.min(now) > due + COMMAND_TIMEOUT_MS
+    command.ended.min(now) > timeout_start + COMMAND_TIMEOUT_MS
 }
 
 /// Returns the exit codes that docs/reference/cli.md allows: the normal ones, plus those for each fault or
@@ -47,13 +47,13 @@ fn allowed_codes(
     command: &CommandRecord,
 ) -> Vec<Option<i32>> {
     let (history, started, ended) = (intents.history, command.started, command.ended);
-    let app = intents.allowed(None, started);
-    let (if_present, if_absent) = match command.kind {
+    let app_states = intents.allowed_states(None, started);
+    let (code_if_present, code_if_absent) = match command.kind {
         CliCommand::Down | CliCommand::Restart(_) | CliCommand::Stop(_) => (0, 3),
-        CliCommand::Test => (4, CHECK_CODE.into()),
+        CliCommand::Test => (4, CHECK_EXIT_CODE.into()),
         _ => (0, 0),
     };
-    let starts = matches!(
+    let starts_services = matches!(
         command.kind,
         CliCommand::Restart(_) | CliCommand::Test | CliCommand::Up | CliCommand::UpDetached
     );
@@ -64,22 +64,24 @@ fn allowed_codes(
         _ => false,
     };
     let has_concurrent = concurrent_intents(intents, index, command).next().is_some();
-    let rows: [(bool, &[i32]); 7] = [
-        (app.present, &[if_present]),
-        (app.absent, &[if_absent]),
-        (has_concurrent, &[if_present, if_absent, 1, 4]),
-        (starts && intents.may_be_broken(started, ended), &[1, 5]),
+    let codes_by_condition: [(bool, &[i32]); 7] = [
+        (app_states.may_be_present, &[code_if_present]),
+        (app_states.may_be_absent, &[code_if_absent]),
+        (has_concurrent, &[code_if_present, code_if_absent, 1, 4]),
+        (starts_services && intents.may_be_broken(started, ended), &[1, 5]),
         (
-            starts && history.has_step(started.saturating_sub(EFFECT_DELAY_MS), ended, is_fault),
+            starts_services
+                && history.has_step(started.saturating_sub(EFFECT_DELAY_MS), ended, is_fault),
             &[1],
         ),
         (loses_daemon(history, command), &[5]),
         (command.stop_requests().next().is_some(), &[130]),
     ];
-    let codes = rows.iter().filter(|(applies, _)| *applies).flat_map(|(_, codes)| *codes);
-    let may_die = !command.interrupts.is_empty()
+    let codes =
+        codes_by_condition.iter().filter(|(applies, _)| *applies).flat_map(|(_, codes)| *codes);
+    let may_be_killed = !command.interrupts.is_empty()
         || history.has_step(started, ended, |step| step == AppStep::Reboot);
-    codes.copied().map(Some).chain(may_die.then_some(None)).collect()
+    codes.copied().map(Some).chain(may_be_killed.then_some(None)).collect()
 }
 
 fn postcondition_holds(
@@ -98,23 +100,23 @@ fn postcondition_holds(
                 .any(|process| process.ran_during(command.ended, command.ended))
     };
     // Synod may not have noticed an instance that just failed.
-    let runs = |component, started_after| {
-        let oldest = intents.oldest_version(component, command.ended, command.ended);
+    let is_running = |component, started_after| {
+        let oldest_version = intents.oldest_version(component, command.ended, command.ended);
         has_concurrent(&|goal| goal == IntentGoal::Stop(component))
             || history.processes_of(project, component).any(|process| {
                 let version = process.start.version;
                 process.ran_during(command.started.saturating_sub(EFFECT_DELAY_MS), command.ended)
                     && process.started >= started_after
-                    && version.number >= oldest
+                    && version.number >= oldest_version
                     && !version.is_broken
             })
     };
     match command.kind {
         CliCommand::Down => AppComponent::DEPLOYED.into_iter().all(is_gone),
-        CliCommand::Restart(component) => runs(component, command.started),
+        CliCommand::Restart(component) => is_running(component, command.started),
         CliCommand::Stop(component) => is_gone(component),
         CliCommand::UpDetached => {
-            AppComponent::SERVICES.into_iter().all(|component| runs(component, 0))
+            AppComponent::SERVICES.into_iter().all(|component| is_running(component, 0))
         }
         _ => true,
     }
@@ -128,5 +130,5 @@ fn concurrent_intents<'a>(
 ) -> impl Iterator<Item = &'a CommandIntent> {
     let overlaps =
         |intent: &CommandIntent| intent.from <= command.ended && intent.until >= command.started;
-    intents.all.iter().filter(move |intent| intent.command != index && overlaps(intent))
+    intents.all.iter().filter(move |intent| intent.command_index != index && overlaps(intent))
 }

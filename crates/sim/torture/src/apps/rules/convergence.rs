@@ -19,14 +19,14 @@ pub(crate) fn check(history: &AppHistory, now: Millis) -> Vec<RuleViolation> {
     for project in ProjectId::ALL {
         let intents = ProjectIntents::new(history, project);
         for component in AppComponent::ALL {
-            let problem = mismatch(&intents, component, now);
+            let problem = describe_mismatch(&intents, component, now);
             violations.extend(problem.map(|problem| format!("in the end {component} {problem}")));
         }
     }
     violations
 }
 
-fn mismatch(
+fn describe_mismatch(
     intents: &ProjectIntents<'_>,
     component: AppComponent,
     now: Millis,
@@ -34,11 +34,11 @@ fn mismatch(
     let processes = || intents.history.processes_of(intents.project, component);
     let running: Vec<&ProcessRecord> =
         processes().filter(|process| process.ended == NEVER).collect();
-    let allowed = intents.allowed(Some(component), now);
+    let allowed_states = intents.allowed_states(Some(component), now);
     let is_current = |process: &ProcessRecord| {
         process.start.version.number >= intents.oldest_version(component, now, now)
     };
-    let may_run = allowed.present && AppComponent::DEPLOYED.contains(&component);
+    let may_run = allowed_states.may_be_present && AppComponent::DEPLOYED.contains(&component);
     if !running.is_empty() && !may_run {
         return Some("still runs");
     }
@@ -46,9 +46,9 @@ fn mismatch(
         return None;
     }
     match (component, &running[..]) {
-        (_, []) if allowed.absent => None,
+        (_, []) if allowed_states.may_be_absent => None,
         (AppComponent::Migrate, [])
-            if processes().any(|task| task.code == Some(0) && is_current(task)) =>
+            if processes().any(|task| task.exit_code == Some(0) && is_current(task)) =>
         {
             None
         }

@@ -17,7 +17,10 @@ pub(super) fn check_signals(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> 
         if process.sigterms.first().is_some_and(|&at| !is_term_intended(intents, process, at)) {
             violations.push(format!("{component} gets an unexpected TERM"));
         }
-        if process.ended != NEVER && process.code.is_none() && !is_kill_intended(intents, process) {
+        if process.ended != NEVER
+            && process.exit_code.is_none()
+            && !is_kill_intended(intents, process)
+        {
             violations.push(format!("{component} is killed unexpectedly"));
         }
     }
@@ -26,7 +29,7 @@ pub(super) fn check_signals(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> 
 
 /// Reports ready instances that were stopped before their successor could take over.
 pub(super) fn check_availability(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> {
-    let is_gap = |process: &&ProcessRecord| {
+    let stopped_too_early = |process: &&ProcessRecord| {
         let Some(&at) = process.sigterms.first() else { return false };
         let saw_ready = |intent: &CommandIntent| {
             intent.goal.is_up()
@@ -37,16 +40,20 @@ pub(super) fn check_availability(intents: &ProjectIntents<'_>) -> Vec<RuleViolat
         intents.all.iter().any(saw_ready)
             && !was_hit_by_fault(intents, process)
             && !reasons.is_empty()
-            && !reasons.iter().any(|intent| must_stop(intents, process, at, intent))
+            && !reasons.iter().any(|intent| is_stop_justified(intents, process, at, intent))
     };
-    let gaps = project_processes(intents).filter(is_gap);
-    gaps.map(|process| {
-        format!("the last ready {} stops before its replacement can run", process.start.component)
-    })
-    .collect()
+    let early_stops = project_processes(intents).filter(stopped_too_early);
+    early_stops
+        .map(|process| {
+            format!(
+                "the last ready {} stops before its replacement can run",
+                process.start.component
+            )
+        })
+        .collect()
 }
 
-fn must_stop(
+fn is_stop_justified(
     intents: &ProjectIntents<'_>,
     process: &ProcessRecord,
     at: Millis,
@@ -61,10 +68,13 @@ fn must_stop(
                 && other.ran_during(intent.from, at)
         }),
         (AppComponent::Web, IntentGoal::Up | IntentGoal::UpForTest) => {
-            let wanted = history.version(project, AppComponent::Migrate, intent.from).number;
+            let desired_version =
+                history.version_at(project, AppComponent::Migrate, intent.from).number;
             let mut tasks = history.processes_of(project, AppComponent::Migrate);
             tasks.any(|task| {
-                task.code == Some(0) && task.ended <= at && task.start.version.number >= wanted
+                task.exit_code == Some(0)
+                    && task.ended <= at
+                    && task.start.version.number >= desired_version
             })
         }
         _ => true,
@@ -100,19 +110,20 @@ fn stop_reasons(
 ) -> Vec<CommandIntent> {
     let component = process.start.component;
     // The daemon scheduled the instance some time before its process started.
-    let decided = process.started.saturating_sub(EFFECT_DELAY_MS);
-    let oldest = intents.oldest_version(component, decided, process.started);
+    let scheduled_at = process.started.saturating_sub(EFFECT_DELAY_MS);
+    let oldest_version = intents.oldest_version(component, scheduled_at, process.started);
     let is_reason = |intent: &&CommandIntent| match intent.goal {
         IntentGoal::Down => true,
         IntentGoal::Restart(target) | IntentGoal::Stop(target) => target == component,
         // An update lets a running task finish.
         _ => {
             component != AppComponent::Migrate
-                && intents.history.version(intents.project, component, intent.until).number > oldest
+                && intents.history.version_at(intents.project, component, intent.until).number
+                    > oldest_version
         }
     };
     let overlapping =
-        intents.all.iter().filter(|intent| intent.from <= at && intent.until >= decided);
+        intents.all.iter().filter(|intent| intent.from <= at && intent.until >= scheduled_at);
     overlapping.filter(is_reason).copied().collect()
 }
 
@@ -125,12 +136,12 @@ fn is_kill_intended(intents: &ProjectIntents<'_>, process: &ProcessRecord) -> bo
         _ => {}
     }
     intents.history.commands.iter().any(|command| {
-        let needed = match command.kind {
+        let interrupts_to_kill = match command.kind {
             CliCommand::Down | CliCommand::Up => 2,
             CliCommand::Test => 1,
             _ => return false,
         };
-        let at = command.stop_requests().nth(needed - 1);
+        let at = command.stop_requests().nth(interrupts_to_kill - 1);
         command.project == intents.project
             && at.is_some_and(|at| process.ran_during(at - 1, command.ended))
     })
