@@ -62,7 +62,7 @@ pub fn run_script(script: &Script, recording: RecordingMode) -> (CheckedRun, Run
         steps: run.stats.steps,
         messages: run.stats.messages,
         calls: run.stats.calls,
-        simulated_us: run.stats.simulated.as_nanos() / 1000,
+        simulated_us: run.stats.simulated_time.as_nanos() / 1000,
         checked: verdict.checked_partitions,
         unknown: verdict.unknown_partitions,
     };

@@ -13,46 +13,53 @@ use crate::node::{NodeInput, Packet, SimNode};
 use crate::world::World;
 
 impl<G: SimNode> World<'_, G> {
-    pub(crate) fn submit(&mut self, number: u32, job: DiskJob, cause: Option<EventId>) {
-        let id = MemberId::new(u64::from(number));
+    pub(crate) fn submit_disk_job(
+        &mut self,
+        member_number: u32,
+        job: DiskJob,
+        cause: Option<EventId>,
+    ) {
+        let id = MemberId::new(u64::from(member_number));
         self.ctx
             .recorder
-            .mix(job.ticket.get() << 8 ^ u64::from(number) << 1 ^ job.ops.len() as u64);
+            .mix(job.ticket.get() << 8 ^ u64::from(member_number) << 1 ^ job.ops.len() as u64);
         for op in &job.ops {
             if let DiskOp::Write { offset, bytes, .. } = op {
                 self.ctx.recorder.mix(*offset ^ checksum(*offset, bytes));
             }
         }
         let (lane, ticket) = (job.lane, job.ticket);
-        let issued = self.ctx.trace(number, cause, || TraceEventKind::Disk {
+        let issue_event = self.ctx.trace(member_number, cause, || TraceEventKind::Disk {
             label: format!("{} #{ticket} begins", lane_name(lane)),
         });
         self.ctx.observe(&Observation::DiskIssued { member: id, job: &job });
-        if self.member(number).drive.submit(job, issued) {
-            self.advance_disk(number, lane);
+        if self.member(member_number).drive.submit(job, issue_event) {
+            self.advance_disk(member_number, lane);
         }
     }
 
-    pub(crate) fn advance_disk(&mut self, number: u32, lane: DiskLane) {
+    pub(crate) fn advance_disk(&mut self, member_number: u32, lane: DiskLane) {
         loop {
             let (now, rngs) = (self.ctx.now, self.ctx.rngs);
-            let at = DriveContext { now, rngs, params: &self.ctx.disk, member: number };
-            self.active_member = Some(number);
-            let member = &mut self.members[number as usize - 1];
-            let advance = member.drive.advance(at, lane);
+            let at = DriveContext { now, rngs, params: &self.ctx.disk, member: member_number };
+            self.active_member = Some(member_number);
+            let member = &mut self.members[member_number as usize - 1];
+            let progress = member.drive.advance(at, lane);
             let (id, generation) = (member.id(), member.generation);
             self.active_member = None;
-            match advance {
-                LaneProgress::Done { ticket, issued } => {
+            match progress {
+                LaneProgress::Done { ticket, issue_event } => {
                     self.ctx.observe(&Observation::DiskDone { member: id, lane, ticket });
-                    let cause = self.ctx.trace(number, issued, || TraceEventKind::Disk {
-                        label: format!("{} #{ticket} durable", lane_name(lane)),
-                    });
-                    self.deliver(number, NodeInput::DiskDone { lane, ticket }, cause);
+                    let cause =
+                        self.ctx.trace(member_number, issue_event, || TraceEventKind::Disk {
+                            label: format!("{} #{ticket} durable", lane_name(lane)),
+                        });
+                    self.deliver(member_number, NodeInput::DiskDone { lane, ticket }, cause);
                 }
                 LaneProgress::Failed { ticket, failure } => {
                     let label = failure.reason.clone();
-                    let cause = self.ctx.trace(number, None, || TraceEventKind::Fault { label });
+                    let cause =
+                        self.ctx.trace(member_number, None, || TraceEventKind::Fault { label });
                     let input = match lane {
                         DiskLane::Log => NodeInput::DiskFailed { reason: failure.reason },
                         DiskLane::Snapshot => {
@@ -60,50 +67,61 @@ impl<G: SimNode> World<'_, G> {
                             NodeInput::SnapshotFailed { ticket, failure }
                         }
                     };
-                    self.deliver(number, input, cause);
+                    self.deliver(member_number, input, cause);
                 }
                 LaneProgress::Idle => return,
                 LaneProgress::Wait(at) => {
-                    return self
-                        .ctx
-                        .schedule_at(at, SimEvent::Disk { member: number, generation, lane });
+                    return self.ctx.schedule_at(
+                        at,
+                        SimEvent::Disk { member: member_number, generation, lane },
+                    );
                 }
             }
         }
     }
 
-    pub(crate) fn on_disk_read(&mut self, number: u32, generation: u32) {
-        let member = self.member(number);
+    pub(crate) fn on_disk_read(&mut self, member_number: u32, generation: u32) {
+        let member = self.member(member_number);
         if member.generation != generation {
             return;
         }
         if let Some((ticket, bytes)) = member.drive.finish_read() {
-            self.deliver(number, NodeInput::DiskRead { ticket, bytes }, None);
+            self.deliver(member_number, NodeInput::DiskRead { ticket, bytes }, None);
         }
     }
 
     /// Sends the messages that waited for this job or an earlier one.
-    pub(crate) fn release_held(&mut self, number: u32, ticket: Ticket, cause: Option<EventId>) {
-        let member = self.member(number);
-        member.durable = member.durable.max(ticket);
-        if member.held.is_empty() {
+    pub(crate) fn release_deferred(
+        &mut self,
+        member_number: u32,
+        ticket: Ticket,
+        cause: Option<EventId>,
+    ) {
+        let member = self.member(member_number);
+        member.durable_ticket = member.durable_ticket.max(ticket);
+        if member.deferred_messages.is_empty() {
             return;
         }
-        let mut held = std::mem::take(&mut member.held);
-        let mut kept = VecDeque::new();
-        while let Some(waiting) = held.pop_front() {
+        let mut deferred = std::mem::take(&mut member.deferred_messages);
+        let mut still_deferred = VecDeque::new();
+        while let Some(waiting) = deferred.pop_front() {
             if waiting.after <= ticket {
-                self.release(number, waiting.to, waiting.message, cause.or(waiting.cause));
+                self.release_message(
+                    member_number,
+                    waiting.to,
+                    waiting.message,
+                    cause.or(waiting.cause),
+                );
             } else {
-                kept.push_back(waiting);
+                still_deferred.push_back(waiting);
             }
         }
-        self.member(number).held = kept;
+        self.member(member_number).deferred_messages = still_deferred;
     }
 
-    pub(crate) fn release(
+    pub(crate) fn release_message(
         &mut self,
-        number: u32,
+        member_number: u32,
         to: MemberId,
         mut message: Box<G::Message>,
         cause: Option<EventId>,
@@ -112,12 +130,12 @@ impl<G: SimNode> World<'_, G> {
         if to_number == 0 || to_number as usize > self.members_max {
             return;
         }
-        G::on_released(&mut self.ctx.observer_for(number), to, &message);
-        let (deceived, until) = &self.members[number as usize - 1].deceived;
-        if deceived.contains(&to_number) && self.ctx.now < *until {
+        G::on_released(&mut self.ctx.observer_for(member_number), to, &message);
+        let (targets, ends_at) = &self.members[member_number as usize - 1].equivocation;
+        if targets.contains(&to_number) && self.ctx.now < *ends_at {
             G::falsify(&mut message);
         }
-        self.ctx.send(number, to_number, Packet::Message(message), cause);
+        self.ctx.send(member_number, to_number, Packet::Message(message), cause);
     }
 }
 

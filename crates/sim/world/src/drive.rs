@@ -34,19 +34,19 @@ pub(crate) struct SimDrive {
     next_sync_failure: Option<(SyncFailureMode, u64)>,
     full_until: Time,
     /// The number of operations that still succeed on the full disk.
-    spared: u32,
+    allowed_ops: u32,
     /// The latest failure since the member started.
     failure: Option<DriveFailure>,
     /// Snapshot and record files with a failed write, and its offset. Writes beyond that offset
     /// fail too.
-    unfinished: BTreeMap<FileName, u64>,
+    failed_write_offsets: BTreeMap<FileName, u64>,
 }
 
 #[derive(Debug, Default)]
 struct LaneQueue {
     jobs: VecDeque<(DiskJob, Option<EventId>)>,
     /// The next operation of the first job.
-    op: usize,
+    next_op: usize,
     /// Whether that operation is a sync in progress.
     is_syncing: bool,
 }
@@ -76,7 +76,7 @@ pub(crate) enum LaneProgress {
     /// A job is done.
     Done {
         ticket: Ticket,
-        issued: Option<EventId>,
+        issue_event: Option<EventId>,
     },
     /// An operation of this job failed.
     Failed {
@@ -99,17 +99,17 @@ pub(crate) struct DriveContext<'a> {
 
 impl SimDrive {
     /// Queues a job. Returns whether the lane was idle, in which case the caller must advance it.
-    pub(crate) fn submit(&mut self, job: DiskJob, issued: Option<EventId>) -> bool {
+    pub(crate) fn submit(&mut self, job: DiskJob, issue_event: Option<EventId>) -> bool {
         let queue = self.lane(job.lane);
-        queue.jobs.push_back((job, issued));
+        queue.jobs.push_back((job, issue_event));
         queue.jobs.len() == 1
     }
 
     /// Runs a lane until it must wait or a job ends.
     pub(crate) fn advance(&mut self, ctx: DriveContext<'_>, lane: DiskLane) -> LaneProgress {
         let mut queue = std::mem::take(self.lane(lane));
-        let advance = self.run_job(ctx, &mut queue);
-        if matches!(advance, LaneProgress::Failed { .. }) {
+        let progress = self.run_job(ctx, &mut queue);
+        if matches!(progress, LaneProgress::Failed { .. }) {
             // Drop the rest of the job, and on the log lane all queued jobs. A member that halts
             // submits nothing more. Later jobs of a member that does not halt run normally.
             let mut jobs = std::mem::take(&mut queue.jobs);
@@ -120,15 +120,15 @@ impl SimDrive {
             }
         }
         *self.lane(lane) = queue;
-        advance
+        progress
     }
 
     fn run_job(&mut self, ctx: DriveContext<'_>, queue: &mut LaneQueue) -> LaneProgress {
         let Some((job, _)) = queue.jobs.front() else { return LaneProgress::Idle };
-        while let Some(op) = job.ops.get(queue.op) {
+        while let Some(op) = job.ops.get(queue.next_op) {
             let is_sync = matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDirectory);
             if let DiskOp::Sync { file: file @ FileName::Records { .. } } = op
-                && self.unfinished.contains_key(file)
+                && self.failed_write_offsets.contains_key(file)
             {
                 let reason = "no space left for an earlier write";
                 return self.fail(job.ticket, op, DriveFailure::Full, reason);
@@ -140,12 +140,13 @@ impl SimDrive {
             if is_sync && ctx.now < self.stuck_until {
                 return LaneProgress::Wait(self.stuck_until);
             }
-            if is_sync && let Some((unwritten, down_us)) = self.next_sync_failure.take() {
+            if is_sync && let Some((failure_mode, down_us)) = self.next_sync_failure.take() {
                 if let DiskOp::Sync { file } = op {
                     let mut rng =
-                        ctx.rngs.rng(RngDomain::Unwritten, u64::from(ctx.member), self.syncs);
-                    let written_ppm = if unwritten == SyncFailureMode::Kept { 500_000 } else { 0 };
-                    self.model.fail_sync(*file, unwritten, |_| rng.chance(written_ppm));
+                        ctx.rngs.rng(RngDomain::FailedSync, u64::from(ctx.member), self.syncs);
+                    let written_ppm =
+                        if failure_mode == SyncFailureMode::Kept { 500_000 } else { 0 };
+                    self.model.fail_sync(*file, failure_mode, |_| rng.chance(written_ppm));
                 }
                 let ticket = job.ticket;
                 return self.fail(ticket, op, DriveFailure::Sync { down_us }, "a sync failed");
@@ -153,21 +154,26 @@ impl SimDrive {
             if self.model.would_fail(op) {
                 return self.fail(job.ticket, op, DriveFailure::UnreadablePage, "a write failed");
             }
-            if let Some(growth) = required_len(op)
-                && self.is_full(ctx, op, growth)
+            if let Some(file_len) = required_len(op)
+                && self.is_full(ctx, op, file_len)
             {
                 return self.fail(job.ticket, op, DriveFailure::Full, "no space left on the disk");
             }
             match op {
                 DiskOp::Create { file, .. } | DiskOp::Remove { file } => {
-                    self.unfinished.remove(file);
+                    self.failed_write_offsets.remove(file);
                 }
                 DiskOp::Write { file: file @ FileName::Records { .. }, offset, .. }
-                    if self.unfinished.get(file).is_some_and(|from| offset <= from) =>
+                    if self
+                        .failed_write_offsets
+                        .get(file)
+                        .is_some_and(|failed_offset| offset <= failed_offset) =>
                 {
-                    self.unfinished.remove(file);
+                    self.failed_write_offsets.remove(file);
                 }
-                _ if target_file(op).is_some_and(|file| self.unfinished.contains_key(&file)) => {
+                _ if target_file(op)
+                    .is_some_and(|file| self.failed_write_offsets.contains_key(&file)) =>
+                {
                     let is_record = matches!(target_file(op), Some(FileName::Records { .. }));
                     let failure =
                         if is_record { DriveFailure::Full } else { DriveFailure::UnreadablePage };
@@ -177,11 +183,11 @@ impl SimDrive {
             }
             self.model.execute(op);
             queue.is_syncing = false;
-            queue.op += 1;
+            queue.next_op += 1;
         }
-        let (job, issued) = queue.jobs.pop_front().expect("queue is not empty");
-        queue.op = 0;
-        LaneProgress::Done { ticket: job.ticket, issued }
+        let (job, issue_event) = queue.jobs.pop_front().expect("queue is not empty");
+        queue.next_op = 0;
+        LaneProgress::Done { ticket: job.ticket, issue_event }
     }
 
     fn fail(
@@ -201,8 +207,8 @@ impl SimDrive {
             )
         );
         if let Some(file) = file.filter(|_| is_failure_sticky) {
-            let from = if let DiskOp::Write { offset, .. } = op { *offset } else { 0 };
-            self.unfinished.entry(file).or_insert(from);
+            let failed_offset = if let DiskOp::Write { offset, .. } = op { *offset } else { 0 };
+            self.failed_write_offsets.entry(file).or_insert(failed_offset);
         }
         self.failure = Some(failure);
         let (is_full, reason) = (failure == DriveFailure::Full, reason.into());
@@ -231,13 +237,13 @@ impl SimDrive {
         }
         let (DiskOp::Create { file, .. } | DiskOp::Write { file, .. }) = op else { return false };
         let len_of = |file| self.model.len(file).map_or(0, |len| len as u64);
-        let before = if matches!(op, DiskOp::Create { .. }) { 0 } else { len_of(*file) };
-        let growth = end.saturating_sub(before);
+        let current_len = if matches!(op, DiskOp::Create { .. }) { 0 } else { len_of(*file) };
+        let growth = end.saturating_sub(current_len);
         let used = || self.model.files().into_iter().map(len_of).sum::<u64>();
         let is_full = growth > 0 && (ctx.now < self.full_until || used() + growth > capacity);
-        let is_spared = is_full && self.spared > 0;
-        self.spared -= u32::from(is_spared);
-        is_full && !is_spared
+        let is_allowed = is_full && self.allowed_ops > 0;
+        self.allowed_ops -= u32::from(is_allowed);
+        is_full && !is_allowed
     }
 
     /// Queues a read.
@@ -257,31 +263,32 @@ impl SimDrive {
         self.snapshot = LaneQueue::default();
         self.pending_reads.clear();
         self.failure = None;
-        self.unfinished.clear();
+        self.failed_write_offsets.clear();
         match keep {
             // Only the process dies. Its writes stay in the page cache, where a later power loss
             // may still drop them.
             CrashRetention::All => {
                 // The kernel may evict pages that a failed sync marked as clean.
                 if self.model.has_cache_only_writes() {
-                    let share = [0, 500_000, 1_000_000][usize::try_from(rng.below(3)).unwrap_or(0)];
-                    self.model.evict(|| rng.chance(share));
+                    let evict_ppm =
+                        [0, 500_000, 1_000_000][usize::try_from(rng.below(3)).unwrap_or(0)];
+                    self.model.evict(|| rng.chance(evict_ppm));
                 }
             }
             CrashRetention::Nothing => self.model.crash(|| false),
             CrashRetention::Prefix => {
-                let loss = [500_000, 200_000, 50_000]
+                let loss_ppm = [500_000, 200_000, 50_000]
                     [usize::from(rng.chance(333_333)) + usize::from(rng.chance(500_000))];
-                let mut is_over = false;
+                let mut is_past_prefix = false;
                 self.model.crash(|| {
-                    is_over |= rng.chance(loss);
-                    !is_over
+                    is_past_prefix |= rng.chance(loss_ppm);
+                    !is_past_prefix
                 });
             }
             CrashRetention::Subset => {
-                let survival = [100_000, 500_000, 900_000]
+                let survival_ppm = [100_000, 500_000, 900_000]
                     [usize::from(rng.chance(333_333)) + usize::from(rng.chance(500_000))];
-                self.model.crash(|| rng.chance(survival));
+                self.model.crash(|| rng.chance(survival_ppm));
             }
         }
     }
@@ -312,13 +319,13 @@ impl SimDrive {
     }
 
     /// Makes the disk full until `until`, except for the first `spared` operations.
-    pub(crate) fn fill(&mut self, until: Time, spared: u32) {
+    pub(crate) fn fill(&mut self, until: Time, allowed_ops: u32) {
         self.full_until = self.full_until.max(until);
-        self.spared = spared;
+        self.allowed_ops = allowed_ops;
     }
 
-    pub(crate) fn fail_next_sync(&mut self, unwritten: SyncFailureMode, down_us: u64) {
-        self.next_sync_failure = Some((unwritten, down_us));
+    pub(crate) fn fail_next_sync(&mut self, failure_mode: SyncFailureMode, down_us: u64) {
+        self.next_sync_failure = Some((failure_mode, down_us));
     }
 
     /// Clears all active and pending faults.

@@ -13,18 +13,18 @@ use synod_base::Xoshiro256;
 pub(crate) enum RngDomain {
     StorageFault = 1,
     Client,
-    Core,
+    CoreQuorum,
     Crash,
     Delivery,
     Open,
     StepTime,
     Sync,
-    Unwritten,
+    FailedSync,
     // Do not reorder the variants: their values determine each seed's run.
-    Damage,
+    ChunkDamage,
     Lie,
-    Side,
-    Work,
+    TwinSide,
+    JobLatency,
 }
 
 /// Derives an independent RNG for each key.

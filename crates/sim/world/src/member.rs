@@ -34,29 +34,29 @@ pub(crate) struct SimMember<G: SimNode> {
     /// The delay of its timers in microseconds, and the time at which that fault ends.
     pub(crate) timer_delay: (u64, Time),
     /// The deadline of the pending timer, in true time.
-    pub(crate) timer: Option<Time>,
+    pub(crate) timer_deadline: Option<Time>,
     /// Messages that wait for the disk.
-    pub(crate) held: VecDeque<DeferredMessage<G>>,
+    pub(crate) deferred_messages: VecDeque<DeferredMessage<G>>,
     /// The newest log job that was reported done.
-    pub(crate) durable: Ticket,
+    pub(crate) durable_ticket: Ticket,
     /// The status when the member last stopped.
     pub(crate) last_status: SimNodeStatus,
     /// The membership when the member last stopped.
-    pub(crate) membership: Option<Membership>,
+    pub(crate) last_membership: Option<Membership>,
     /// Set while its disk is damaged. It has recovered once it has applied this entry and misses
     /// none.
-    pub(crate) damaged: Option<LogIndex>,
+    pub(crate) damaged_until: Option<LogIndex>,
     /// A snapshot that was corrupted while the member was running.
     pub(crate) corrupt_snapshot: Option<FileName>,
     /// Whether it may refuse to start, because it cannot repair its damage alone.
-    pub(crate) may_refuse: bool,
+    pub(crate) may_refuse_start: bool,
     /// Whether it was ever the only voter. Until a snapshot records otherwise, it assumes on
     /// startup that it still is, and refuses to start with any damage.
     pub(crate) was_sole_voter: bool,
     /// The member whose disk it currently has.
     pub(crate) swapped_with: Option<u32>,
     /// The members that get falsified messages, and the time at which that fault ends.
-    pub(crate) deceived: (Vec<u32>, Time),
+    pub(crate) equivocation: (Vec<u32>, Time),
 }
 
 /// A message that waits for the disk.
@@ -84,17 +84,17 @@ impl<G: SimNode> SimMember<G> {
             busy_until: Time::ZERO,
             paused_until: Time::ZERO,
             timer_delay: (0, Time::ZERO),
-            timer: None,
-            held: VecDeque::new(),
-            durable: Ticket::ZERO,
+            timer_deadline: None,
+            deferred_messages: VecDeque::new(),
+            durable_ticket: Ticket::ZERO,
             last_status: SimNodeStatus::default(),
-            membership: None,
-            damaged: None,
+            last_membership: None,
+            damaged_until: None,
             corrupt_snapshot: None,
-            may_refuse: false,
+            may_refuse_start: false,
             was_sole_voter: false,
             swapped_with: None,
-            deceived: (Vec::new(), Time::ZERO),
+            equivocation: (Vec::new(), Time::ZERO),
         }
     }
 
@@ -115,14 +115,14 @@ impl<G: SimNode> SimMember<G> {
     pub(crate) fn stop(&mut self) {
         if let Some(node) = self.node.take() {
             self.last_status = node.status();
-            self.membership = node.membership().cloned();
+            self.last_membership = node.membership().cloned();
         }
         self.generation += 1;
         self.inbox.clear();
         self.is_step_scheduled = false;
-        self.timer = None;
-        self.held.clear();
-        self.durable = Ticket::ZERO;
+        self.timer_deadline = None;
+        self.deferred_messages.clear();
+        self.durable_ticket = Ticket::ZERO;
         self.paused_until = Time::ZERO;
     }
 
@@ -133,6 +133,6 @@ impl<G: SimNode> SimMember<G> {
 
     /// Returns the current membership, or the last one if the member is down.
     pub(crate) fn membership(&self) -> Option<&Membership> {
-        self.node.as_ref().map_or(self.membership.as_ref(), |node| node.membership())
+        self.node.as_ref().map_or(self.last_membership.as_ref(), |node| node.membership())
     }
 }

@@ -30,8 +30,8 @@ pub(crate) struct SimNetwork {
     message_faults: BTreeMap<MessageKey, MessageFault>,
     /// A `width` by `width` matrix with one row per sender.
     links: Vec<SimLink>,
-    members: usize,
-    width: usize,
+    member_count: usize,
+    node_count: usize,
     partitions: Vec<Partition>,
     /// Whether any link is permanently cut. Liveness mode does this outside the core quorum.
     has_severed_links: bool,
@@ -40,7 +40,7 @@ pub(crate) struct SimNetwork {
 /// One direction of a link.
 #[derive(Clone, Copy, Debug, Default)]
 struct SimLink {
-    sent: u64,
+    sent_count: u64,
     cut_until: Time,
     clogged_until: Time,
     slow_until: Time,
@@ -68,24 +68,24 @@ pub(crate) struct DeliveryPlan {
 /// A message's arrival times, in microseconds after it was sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Arrivals {
-    first: [u64; 3],
+    inline: [u64; 3],
     len: usize,
     /// Overflow storage. Only handwritten scripts have more than three arrivals.
-    more: Vec<u64>,
+    overflow: Vec<u64>,
 }
 
 impl Arrivals {
     fn push(&mut self, after_us: u64) {
-        if self.len < self.first.len() {
-            self.first[self.len] = after_us;
+        if self.len < self.inline.len() {
+            self.inline[self.len] = after_us;
             self.len += 1;
         } else {
-            self.more.push(after_us);
+            self.overflow.push(after_us);
         }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> {
-        self.first[..self.len].iter().chain(&self.more).copied()
+        self.inline[..self.len].iter().chain(&self.overflow).copied()
     }
 }
 
@@ -99,7 +99,7 @@ impl SimNetwork {
         members: usize,
         clients: usize,
     ) -> Self {
-        let width = members + clients;
+        let node_count = members + clients;
         Self {
             rngs,
             params,
@@ -107,9 +107,9 @@ impl SimNetwork {
                 .iter()
                 .map(|fault| (fault.message, fault.fault.clone()))
                 .collect(),
-            links: vec![SimLink::default(); width * width],
-            members,
-            width,
+            links: vec![SimLink::default(); node_count * node_count],
+            member_count: members,
+            node_count,
             partitions: Vec::new(),
             has_severed_links: false,
         }
@@ -126,8 +126,8 @@ impl SimNetwork {
     ) -> DeliveryPlan {
         let index = self.link_index(from, to);
         let link = &mut self.links[index];
-        let number = link.sent;
-        link.sent += 1;
+        let number = link.sent_count;
+        link.sent_count += 1;
         let link = *link;
         let lost =
             |reason| DeliveryPlan { number, arrivals: Arrivals::default(), drop_reason: reason };
@@ -166,21 +166,21 @@ impl SimNetwork {
             delivery.arrivals.push(delay);
         }
         if params.replay_ppm > 0 && rng.chance(params.replay_ppm) {
-            let later_max = REPLAY_DELAY_MAX_US >> rng.below(12);
-            delivery.arrivals.push(delay + 1 + rng.below(later_max));
+            let replay_delay_max = REPLAY_DELAY_MAX_US >> rng.below(12);
+            delivery.arrivals.push(delay + 1 + rng.below(replay_delay_max));
         }
         delivery
     }
 
     /// Returns an RNG for damaging the message if it is selected. Only snapshot chunks are
     /// affected.
-    pub(crate) fn damage(&self, message: MessageKey) -> Option<Xoshiro256> {
+    pub(crate) fn chunk_damage_rng(&self, message: MessageKey) -> Option<Xoshiro256> {
         let ppm = self.params.chunk_damage_ppm;
         if ppm == 0 {
             return None;
         }
         let link = u64::from(message.from) << 32 | u64::from(message.to);
-        let mut rng = self.rngs.rng(RngDomain::Damage, link, message.number);
+        let mut rng = self.rngs.rng(RngDomain::ChunkDamage, link, message.number);
         rng.chance(ppm).then_some(rng)
     }
 
@@ -234,7 +234,7 @@ impl SimNetwork {
 
     /// Separates the members of different groups until `until`.
     pub(crate) fn partition(&mut self, groups: &[Vec<u32>], until: Time) {
-        let mut group_of = vec![0; self.members + 1];
+        let mut group_of = vec![0; self.member_count + 1];
         for (number, group) in (1..).zip(groups) {
             for member in group {
                 if let Some(slot) = group_of.get_mut(*member as usize) {
@@ -246,7 +246,7 @@ impl SimNetwork {
     }
 
     /// Returns whether the link is neither cut, clogged nor partitioned.
-    pub(crate) fn reaches(&self, now: Time, from: NodeId, to: NodeId) -> bool {
+    pub(crate) fn is_reachable(&self, now: Time, from: NodeId, to: NodeId) -> bool {
         let link = self.links[self.link_index(from, to)];
         let is_cut = self.has_severed_links && link.is_severed
             || now < link.cut_until
@@ -274,7 +274,7 @@ impl SimNetwork {
         params.chunk_damage_ppm = 0;
         self.partitions.clear();
         for link in &mut self.links {
-            *link = SimLink { sent: link.sent, ..SimLink::default() };
+            *link = SimLink { sent_count: link.sent_count, ..SimLink::default() };
         }
     }
 
@@ -288,19 +288,19 @@ impl SimNetwork {
     fn is_node(&self, node: NodeId) -> bool {
         let node = node as usize;
         let clients = FIRST_CLIENT as usize;
-        (1..=self.members).contains(&node)
-            || (clients..clients + self.width - self.members).contains(&node)
+        (1..=self.member_count).contains(&node)
+            || (clients..clients + self.node_count - self.member_count).contains(&node)
     }
 
     fn link_index(&self, from: NodeId, to: NodeId) -> usize {
         let index = |node: NodeId| {
             if node >= FIRST_CLIENT {
-                self.members + (node - FIRST_CLIENT) as usize
+                self.member_count + (node - FIRST_CLIENT) as usize
             } else {
                 node as usize - 1
             }
         };
-        index(from) * self.width + index(to)
+        index(from) * self.node_count + index(to)
     }
 }
 

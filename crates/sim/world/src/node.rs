@@ -97,7 +97,7 @@ pub(crate) trait SimNode: Sized {
     }
 
     /// Marks an entry as committed according to the member's saved peer progress.
-    fn recall_committed(&mut self, _committed: LogPosition) {}
+    fn restore_commit(&mut self, _committed: LogPosition) {}
 
     /// Notifies the observer of an outgoing message.
     fn on_released(observer: &mut MemberObserver<'_>, to: MemberId, message: &Self::Message);
@@ -189,7 +189,7 @@ pub(crate) enum NodeInput<G: SimNode> {
     DiskDone { lane: DiskLane, ticket: Ticket },
     DiskFailed { reason: String },
     DiskRead { ticket: Ticket, bytes: Option<Bytes> },
-    Operate { token: u64, action: AdminAction },
+    Admin { token: u64, action: AdminAction },
     Receive { from: MemberId, message: Box<G::Message> },
     SnapshotFailed { ticket: Ticket, failure: DiskJobFailure },
     Timeout,
@@ -212,9 +212,9 @@ pub(crate) enum NodeEffect<G: SimNode> {
     Halt {
         reason: String,
     },
-    Operated {
+    AdminResult {
         token: u64,
-        is_done: bool,
+        succeeded: bool,
     },
     Send {
         to: MemberId,
@@ -259,12 +259,12 @@ pub(crate) struct SimNodeStatus {
     pub(crate) role: &'static str,
     pub(crate) is_leader: bool,
     /// Whether a quorum has recently confirmed its leadership.
-    pub(crate) has_authority: bool,
+    pub(crate) is_confirmed_leader: bool,
     pub(crate) term: Term,
     pub(crate) vote: Option<MemberId>,
     pub(crate) commit: LogIndex,
     pub(crate) applied: LogIndex,
-    pub(crate) last: LogIndex,
+    pub(crate) last_index: LogIndex,
     /// Whether its whole log is durable.
     pub(crate) is_durable: bool,
     /// Whether it may have lost entries that it has not yet recovered.

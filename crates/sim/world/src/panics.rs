@@ -38,9 +38,9 @@ pub(crate) fn catch(f: impl FnOnce()) -> Result<(), CaughtPanic> {
             }
         }));
     });
-    let before = CATCHES.replace(true);
+    let was_catching = CATCHES.replace(true);
     let result = panic::catch_unwind(AssertUnwindSafe(f));
-    CATCHES.set(before);
+    CATCHES.set(was_catching);
     result.map_err(|payload| CaughtPanic { message: MESSAGE.take(), payload })
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct PaxosSimNode {
     failure: Option<String>,
     /// Whether a crash left a temporary file. It must be durably removed before its name is reused,
     /// or another crash could replace the acceptor's state with its contents.
-    has_leftover: bool,
+    has_stale_temp_file: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,14 +69,14 @@ impl SimNode for PaxosSimNode {
         };
         let seed = setup.rngs.number(RngDomain::Open, setup.member.get(), setup.start_count);
         let core = synod_paxos::PaxosNode::open(options, seed, acceptor);
-        let has_leftover = disk.files().contains(&FileName::FormatDraft);
+        let has_stale_temp_file = disk.files().contains(&FileName::FormatDraft);
         Ok(Self {
             core,
             outputs: Vec::new(),
             waiting_clients: Vec::new(),
             clients_to_notify: Vec::new(),
             failure: None,
-            has_leftover,
+            has_stale_temp_file,
         })
     }
 
@@ -97,7 +97,7 @@ impl SimNode for PaxosSimNode {
                 return;
             }
             NodeInput::DiskRead { .. }
-            | NodeInput::Operate { .. }
+            | NodeInput::Admin { .. }
             | NodeInput::SnapshotFailed { .. } => return,
         };
         self.outputs.extend(self.core.step(now, input));
@@ -111,11 +111,11 @@ impl SimNode for PaxosSimNode {
             effects.push(match output {
                 PaxosOutput::Chosen { value } => {
                     self.clients_to_notify.append(&mut self.waiting_clients);
-                    NodeEffect::Decided { value: serial(&value) }
+                    NodeEffect::Decided { value: decode_serial(&value) }
                 }
                 PaxosOutput::Persist { ticket, acceptor } => {
                     let mut ops = Vec::new();
-                    if std::mem::take(&mut self.has_leftover) {
+                    if std::mem::take(&mut self.has_stale_temp_file) {
                         ops.push(DiskOp::Remove { file: FileName::FormatDraft });
                         ops.push(DiskOp::SyncDirectory);
                     }
@@ -128,7 +128,7 @@ impl SimNode for PaxosSimNode {
             });
         }
         if let Some(chosen) = self.core.chosen() {
-            let response = ChosenResponse(serial(chosen));
+            let response = ChosenResponse(decode_serial(chosen));
             effects.extend(
                 self.clients_to_notify
                     .drain(..)
@@ -145,7 +145,13 @@ impl SimNode for PaxosSimNode {
         let is_done = self.core.chosen().is_some();
         let commit = LogIndex::new(u64::from(is_done));
         let role = if is_done { "chosen" } else { "open" };
-        SimNodeStatus { role, commit, applied: commit, last: commit, ..SimNodeStatus::default() }
+        SimNodeStatus {
+            role,
+            commit,
+            applied: commit,
+            last_index: commit,
+            ..SimNodeStatus::default()
+        }
     }
 
     fn membership(&self) -> Option<&Membership> {
@@ -173,17 +179,17 @@ impl SimNode for PaxosSimNode {
             Packet::Response(ChosenResponse(serial)) => 2 << 56 ^ serial,
             Packet::Message(message) => match &**message {
                 PaxosMessage::Accept(ballot, value) => {
-                    3 << 56 ^ ballot_bits(ballot) ^ serial(value) << 20
+                    3 << 56 ^ ballot_bits(ballot) ^ decode_serial(value) << 20
                 }
                 PaxosMessage::Accepted(ballot) => 4 << 56 ^ ballot_bits(ballot),
-                PaxosMessage::Chosen(value) => 5 << 56 ^ serial(value),
+                PaxosMessage::Chosen(value) => 5 << 56 ^ decode_serial(value),
                 PaxosMessage::Prepare(ballot) => 6 << 56 ^ ballot_bits(ballot),
                 PaxosMessage::Promise(ballot, None) => 7 << 56 ^ ballot_bits(ballot),
                 PaxosMessage::Promise(ballot, Some((accepted, value))) => {
                     8 << 56
                         ^ ballot_bits(ballot)
                         ^ ballot_bits(accepted) << 20
-                        ^ serial(value) << 40
+                        ^ decode_serial(value) << 40
                 }
                 PaxosMessage::Refuse(ballot) => 9 << 56 ^ ballot_bits(ballot),
             },
@@ -196,14 +202,14 @@ impl SimNode for PaxosSimNode {
             Packet::Response(ChosenResponse(serial)) => format!("chosen #{serial}"),
             Packet::Message(message) => match &**message {
                 PaxosMessage::Accept(ballot, value) => {
-                    format!("accept b{ballot} #{}?", serial(value))
+                    format!("accept b{ballot} #{}?", decode_serial(value))
                 }
                 PaxosMessage::Accepted(ballot) => format!("accepted b{ballot}"),
-                PaxosMessage::Chosen(value) => format!("chosen #{}", serial(value)),
+                PaxosMessage::Chosen(value) => format!("chosen #{}", decode_serial(value)),
                 PaxosMessage::Prepare(ballot) => format!("prepare b{ballot}?"),
                 PaxosMessage::Promise(ballot, None) => format!("promise b{ballot}"),
                 PaxosMessage::Promise(ballot, Some((accepted, value))) => {
-                    format!("promise b{ballot}, had #{} in b{accepted}", serial(value))
+                    format!("promise b{ballot}, had #{} in b{accepted}", decode_serial(value))
                 }
                 PaxosMessage::Refuse(ballot) => format!("refuse, promised b{ballot}"),
             },
@@ -223,7 +229,7 @@ fn persist_ops(acceptor: &AcceptorState) -> Vec<DiskOp> {
     ]
 }
 
-fn serial(value: &[u8]) -> u64 {
+fn decode_serial(value: &[u8]) -> u64 {
     value.try_into().map_or(u64::MAX, u64::from_le_bytes)
 }
 
@@ -243,7 +249,7 @@ struct PaxosClient {
 }
 
 impl PaxosClients {
-    fn attempt(&mut self, ctx: &mut SimContext<'_, PaxosSimNode>, client: NodeId) {
+    fn send_attempt(&mut self, ctx: &mut SimContext<'_, PaxosSimNode>, client: NodeId) {
         let proposer = &mut self.clients[(client - FIRST_CLIENT) as usize];
         let Some((_, serial, _)) = proposer.call else { return };
         proposer.attempts += 1;
@@ -263,7 +269,7 @@ impl PaxosClients {
         let proposer = &mut self.clients[(client - FIRST_CLIENT) as usize];
         let Some((op, ..)) = proposer.call.take() else { return };
         ctx.stats.calls += 1;
-        ctx.stats.unknown += u64::from(*outcome == CallOutcome::Unknown);
+        ctx.stats.unknown_calls += u64::from(*outcome == CallOutcome::Unknown);
         ctx.trace(client, None, || TraceEventKind::Returned { label: format!("{outcome:?}") });
         ctx.observe(&Observation::Returned { client: client - FIRST_CLIENT, op, outcome });
     }
@@ -299,7 +305,7 @@ impl SimClients<PaxosSimNode> for PaxosClients {
         };
         self.proposed.push(serial);
         self.clients[client as usize].call = Some((op, serial, retries));
-        self.attempt(ctx, FIRST_CLIENT + client);
+        self.send_attempt(ctx, FIRST_CLIENT + client);
     }
 
     fn on_response(
@@ -327,7 +333,7 @@ impl SimClients<PaxosSimNode> for PaxosClients {
             return;
         }
         if retries {
-            self.attempt(ctx, client);
+            self.send_attempt(ctx, client);
         } else {
             self.finish_call(ctx, client, &CallOutcome::Unknown);
         }

@@ -74,11 +74,11 @@ impl<T> EventQueue<T> {
     }
 
     fn insert(&mut self, at: u64, item: T) {
-        let differs = at ^ self.now;
-        if differs == 0 {
+        let differing_bits = at ^ self.now;
+        if differing_bits == 0 {
             return self.due.push_back(item);
         }
-        let bit = 63 - differs.leading_zeros() as usize;
+        let bit = 63 - differing_bits.leading_zeros() as usize;
         self.occupied |= 1 << bit;
         self.buckets[bit].push((at, item));
     }

@@ -44,22 +44,22 @@ pub struct RunStats {
     /// Calls that ended, whatever the outcome.
     pub calls: u64,
     /// Calls whose outcome stayed unknown.
-    pub unknown: u64,
+    pub unknown_calls: u64,
     /// Calls that definitely had no effect.
-    pub failed: u64,
+    pub failed_calls: u64,
     /// Times that a member lost power or was stopped.
     pub crashes: u64,
     /// Times that acknowledged bytes were damaged.
     pub damages: u64,
     /// Messages between members that were corrupted in transit and rejected.
-    pub garbled: u64,
+    pub corrupt_messages: u64,
     /// Members that refused to start after damage and were replaced.
-    pub refused: u64,
+    pub refused_starts: u64,
     /// Members that lost their disk.
     pub wipes: u64,
     /// Scripted faults that were skipped, because they exceeded the cluster's fault tolerance or
     /// did not apply.
-    pub skipped: u64,
+    pub skipped_faults: u64,
     /// The elapsed simulated time.
-    pub simulated: Time,
+    pub simulated_time: Time,
 }

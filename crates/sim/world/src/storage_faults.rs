@@ -2,7 +2,7 @@
 //!
 //! A cluster can repair only a minority's loss, and only if the affected member can detect it.
 //! Arbitrary damage is therefore limited to a minority of the voters
-//! ([`can_lose`](crate::world::World::can_lose)). Beyond that, only log entries are damaged, and
+//! ([`can_lose`](crate::world::World::can_lose_disk)). Beyond that, only log entries are damaged, and
 //! only while the leader's disk has an intact copy of each.
 //!
 //! In both cases the log must prove that the bytes were durable. Each frame records the start of
@@ -40,8 +40,13 @@ struct DamageSite {
 impl<G: SimNode> World<'_, G> {
     /// Crashes the member and corrupts a few durable bytes, or occasionally deletes its identity
     /// file.
-    pub(crate) fn corrupt_bytes(&mut self, number: u32, site_seed: u64, down_us: u64) -> bool {
-        self.damage(number, site_seed, down_us, |disk, sites, rng| {
+    pub(crate) fn corrupt_bytes(
+        &mut self,
+        member_number: u32,
+        site_seed: u64,
+        down_us: u64,
+    ) -> bool {
+        self.crash_and_damage(member_number, site_seed, down_us, |disk, sites, rng| {
             let allows_any_site = sites.iter().any(|site| !site.is_entry);
             if rng.chance(60_000) && allows_any_site && disk.files().contains(&FileName::Format) {
                 disk.lose_file(FileName::Format);
@@ -59,11 +64,11 @@ impl<G: SimNode> World<'_, G> {
     /// Crashes the member and makes a page of durable bytes unreadable.
     pub(crate) fn make_page_unreadable(
         &mut self,
-        number: u32,
+        member_number: u32,
         site_seed: u64,
         down_us: u64,
     ) -> bool {
-        self.damage(number, site_seed, down_us, |disk, sites, rng| {
+        self.crash_and_damage(member_number, site_seed, down_us, |disk, sites, rng| {
             let (file, start, is_entry) = *choose(&covered_blocks(sites, PAGE), rng)?;
             disk.make_unreadable(file, start as u64);
             Some(is_entry)
@@ -71,16 +76,21 @@ impl<G: SimNode> World<'_, G> {
     }
 
     /// Crashes the member and deletes a log segment whose existence the ring file proves.
-    pub(crate) fn lose_segment(&mut self, number: u32, site_seed: u64, down_us: u64) -> bool {
-        self.damage(number, site_seed, down_us, |disk, sites, rng| {
-            let (proven, _) = acknowledged_end(CLUSTER, &disk.content(FileName::Ring)?)?;
+    pub(crate) fn lose_segment(
+        &mut self,
+        member_number: u32,
+        site_seed: u64,
+        down_us: u64,
+    ) -> bool {
+        self.crash_and_damage(member_number, site_seed, down_us, |disk, sites, rng| {
+            let (last_acknowledged_segment, _) = acknowledged_end(CLUSTER, &disk.content(FileName::Ring)?)?;
             let is_proven = |file: &FileName| {
-                matches!(*file, FileName::Segment { sequence, .. } if sequence <= proven)
+                matches!(*file, FileName::Segment { sequence, .. } if sequence <= last_acknowledged_segment)
             };
             // A segment also holds metadata frames, so it may be deleted only if those may be
             // damaged.
-            let others = sites.iter().filter(|site| !site.is_entry);
-            let files: Vec<FileName> = others.map(|site| site.file).filter(is_proven).collect();
+            let metadata_sites = sites.iter().filter(|site| !site.is_entry);
+            let files: Vec<FileName> = metadata_sites.map(|site| site.file).filter(is_proven).collect();
             let file = if rng.chance(500_000) { files.last() } else { choose(&files, rng) };
             disk.lose_file(*file?);
             Some(false)
@@ -88,9 +98,10 @@ impl<G: SimNode> World<'_, G> {
     }
 
     /// Silently corrupts a byte of a running member's newest snapshot.
-    pub(crate) fn corrupt_snapshot(&mut self, number: u32, site_seed: u64) -> bool {
-        let mut rng = self.ctx.rngs.rng(RngDomain::StorageFault, u64::from(number), site_seed);
-        let member = self.member(number);
+    pub(crate) fn corrupt_snapshot(&mut self, member_number: u32, site_seed: u64) -> bool {
+        let mut rng =
+            self.ctx.rngs.rng(RngDomain::StorageFault, u64::from(member_number), site_seed);
+        let member = self.member(member_number);
         let disk = &mut member.drive.model;
         let newest = disk.files().into_iter().rfind(|file| matches!(file, FileName::Snapshot(_)));
         let Some(file) = newest.filter(|_| member.node.is_some()) else { return false };
@@ -108,30 +119,30 @@ impl<G: SimNode> World<'_, G> {
     /// Crashes the member and simulates a misdirected or lost write.
     pub(crate) fn swap_sector(
         &mut self,
-        number: u32,
+        member_number: u32,
         site_seed: u64,
         is_lost: bool,
         down_us: u64,
     ) -> bool {
-        self.damage(number, site_seed, down_us, |disk, sites, rng| {
+        self.crash_and_damage(member_number, site_seed, down_us, |disk, sites, rng| {
             if !is_lost && rng.chance(500_000) {
-                return misdirect(disk, sites, rng);
+                return misdirect_write(disk, sites, rng);
             }
             let sectors = covered_blocks(sites, SECTOR);
             let (file, start, is_entry) = *choose(&sectors, rng)?;
-            let frames: Vec<usize> =
+            let frame_starts: Vec<usize> =
                 sites.iter().filter(|site| site.file == file).map(|site| site.start).collect();
             let other = choose(&sectors, rng).filter(|(_, offset, _)| *offset != start);
             let content = disk.content(file)?;
             let replacement = if is_lost {
                 // A write covers whole frames, so the bytes before the sector's first frame come
                 // from an earlier write.
-                let inside =
-                    frames.iter().filter(|offset| (start..start + SECTOR).contains(*offset));
-                let kept = inside.copied().next().unwrap_or(start);
-                let mut old = content[start..start + SECTOR].to_vec();
-                old[kept - start..].fill(0);
-                old
+                let starts_in_sector =
+                    frame_starts.iter().filter(|offset| (start..start + SECTOR).contains(*offset));
+                let lost_from = starts_in_sector.copied().next().unwrap_or(start);
+                let mut previous_contents = content[start..start + SECTOR].to_vec();
+                previous_contents[lost_from - start..].fill(0);
+                previous_contents
             } else {
                 let (other, offset, _) = *other?;
                 disk.content(other)?[offset..offset + SECTOR].to_vec()
@@ -144,29 +155,32 @@ impl<G: SimNode> World<'_, G> {
         })
     }
 
-    fn damage(
+    fn crash_and_damage(
         &mut self,
-        number: u32,
+        member_number: u32,
         site_seed: u64,
         down_us: u64,
-        f: impl FnOnce(&mut ModelDisk, &[DamageSite], &mut Xoshiro256) -> Option<bool>,
+        corrupt: impl FnOnce(&mut ModelDisk, &[DamageSite], &mut Xoshiro256) -> Option<bool>,
     ) -> bool {
-        if !self.member(number).is_up() {
+        if !self.member(member_number).is_up() {
             return false;
         }
-        let mut rng = self.ctx.rngs.rng(RngDomain::StorageFault, u64::from(number), site_seed);
+        let mut rng =
+            self.ctx.rngs.rng(RngDomain::StorageFault, u64::from(member_number), site_seed);
         // Stream records can only be repaired from peers.
-        let prefers_records = site_seed.is_multiple_of(3) && self.can_lose(number);
-        let allows_any_site = self.members.len() == 1 || self.can_lose(number);
-        self.crash_for(number, CrashRetention::All, down_us, true);
-        let newest = self.members.iter().map(|member| member.status().last).max();
-        let member = self.member(number);
+        let prefers_records = site_seed.is_multiple_of(3) && self.can_lose_disk(member_number);
+        let allows_any_site = self.members.len() == 1 || self.can_lose_disk(member_number);
+        self.crash_for(member_number, CrashRetention::All, down_us, true);
+        let newest = self.members.iter().map(|member| member.status().last_index).max();
+        let member = self.member(member_number);
         member.drive.sync_all();
         let mut sites = damage_sites(&member.drive.model, rng.chance(250_000), prefers_records);
         sites.retain(|site| allows_any_site || site.is_entry);
-        let Some(is_entry) = f(&mut member.drive.model, &sites, &mut rng) else { return false };
-        member.damaged = Some(newest.unwrap_or(LogIndex::ZERO));
-        member.may_refuse |= !is_entry;
+        let Some(is_entry) = corrupt(&mut member.drive.model, &sites, &mut rng) else {
+            return false;
+        };
+        member.damaged_until = Some(newest.unwrap_or(LogIndex::ZERO));
+        member.may_refuse_start |= !is_entry;
         self.ctx.stats.damages += 1;
         true
     }
@@ -174,15 +188,19 @@ impl<G: SimNode> World<'_, G> {
 
 /// Overwrites a frame with another of the same length, as a misdirected write would. Only the
 /// frame's binding to its location reveals this.
-fn misdirect(disk: &mut ModelDisk, sites: &[DamageSite], rng: &mut Xoshiro256) -> Option<bool> {
+fn misdirect_write(
+    disk: &mut ModelDisk,
+    sites: &[DamageSite],
+    rng: &mut Xoshiro256,
+) -> Option<bool> {
     let frames: Vec<DamageSite> = sites
         .iter()
         .filter(|site| matches!(site.file, FileName::Segment { .. }))
         .copied()
         .collect();
     // Half of the time, target the rare frames that hold the term and vote.
-    let others = frames.iter().filter(|site| !site.is_entry).copied().collect::<Vec<_>>();
-    let targets = if rng.chance(500_000) { &others } else { &frames };
+    let metadata_sites = frames.iter().filter(|site| !site.is_entry).copied().collect::<Vec<_>>();
+    let targets = if rng.chance(500_000) { &metadata_sites } else { &frames };
     let target = *choose(targets, rng)?;
     let len = |site: &DamageSite| site.end - site.start;
     let has_same_len = |site: &&DamageSite| **site != target && len(site) == len(&target);
@@ -232,18 +250,18 @@ fn damage_sites(
     for (index, file) in segments.iter().enumerate() {
         let is_newest = index + 1 == segments.len();
         // A segment with an unreadable sector yields no sites.
-        let found = frames(*file, &disk.content(*file).unwrap_or_default());
-        let by_ring = match (acknowledged, file) {
+        let segment_frames = intact_frames(*file, &disk.content(*file).unwrap_or_default());
+        let acknowledged_len = match (acknowledged, file) {
             (Some((segment, end)), FileName::Segment { sequence, .. }) if segment == *sequence => {
                 end as usize
             }
             _ => 0,
         };
-        let proven = match found.last() {
-            Some((_, _, batch, _)) if is_newest => by_ring.max(*batch),
+        let proven = match segment_frames.last() {
+            Some((_, _, batch, _)) if is_newest => acknowledged_len.max(*batch),
             _ => usize::MAX,
         };
-        let proven = found.iter().filter(|(_, end, ..)| *end <= proven);
+        let proven = segment_frames.iter().filter(|(_, end, ..)| *end <= proven);
         sites.extend(proven.map(|(start, end, _, kind)| DamageSite {
             file: *file,
             start: *start,
@@ -255,12 +273,12 @@ fn damage_sites(
 }
 
 /// Returns the start, end, batch start and kind of each intact frame in a segment.
-fn frames(file: FileName, bytes: &[u8]) -> Vec<(usize, usize, usize, FrameKind)> {
+fn intact_frames(file: FileName, bytes: &[u8]) -> Vec<(usize, usize, usize, FrameKind)> {
     let FileName::Segment { sequence, .. } = file else { return Vec::new() };
-    let stream = FrameCodec::segment(CLUSTER, sequence);
+    let codec = FrameCodec::segment(CLUSTER, sequence);
     let mut frames = Vec::new();
     let mut offset = 0;
-    while let Ok(frame) = stream.decode(&bytes[offset..], offset as u64) {
+    while let Ok(frame) = codec.decode(&bytes[offset..], offset as u64) {
         let end = offset + frame.end;
         frames.push((offset, end, frame.head.batch_start as usize, frame.head.kind));
         offset = end;
@@ -271,7 +289,7 @@ fn frames(file: FileName, bytes: &[u8]) -> Vec<(usize, usize, usize, FrameKind)>
 /// Returns the aligned blocks of `len` bytes that `sites` cover completely, and whether each holds
 /// only entries.
 fn covered_blocks(sites: &[DamageSite], len: usize) -> Vec<(FileName, usize, bool)> {
-    let mut sectors = Vec::new();
+    let mut blocks = Vec::new();
     let mut run: Option<(FileName, usize, usize)> = None;
     let mut runs = Vec::new();
     for site in sites {
@@ -282,16 +300,16 @@ fn covered_blocks(sites: &[DamageSite], len: usize) -> Vec<(FileName, usize, boo
     }
     runs.extend(run);
     for (file, start, end) in runs {
-        let mut sector = start.next_multiple_of(len);
-        while sector + len <= end {
-            let mut inside = sites
-                .iter()
-                .filter(|site| site.file == file && site.start < sector + len && site.end > sector);
-            sectors.push((file, sector, inside.all(|site| site.is_entry)));
-            sector += len;
+        let mut block_start = start.next_multiple_of(len);
+        while block_start + len <= end {
+            let mut overlapping = sites.iter().filter(|site| {
+                site.file == file && site.start < block_start + len && site.end > block_start
+            });
+            blocks.push((file, block_start, overlapping.all(|site| site.is_entry)));
+            block_start += len;
         }
     }
-    sectors
+    blocks
 }
 
 fn choose_site(sites: &[DamageSite], rng: &mut Xoshiro256) -> Option<DamageSite> {
@@ -345,7 +363,7 @@ mod tests {
         else {
             panic!("expected one segment");
         };
-        let all = frames(file, &disk.content(file).expect("file exists"));
+        let all = intact_frames(file, &disk.content(file).expect("file exists"));
         let newest =
             all.iter().rfind(|(.., kind)| *kind == FrameKind::Entry).expect("segment has entries");
         assert!(sites.iter().all(|site| site.end <= newest.0));
@@ -360,9 +378,9 @@ mod tests {
         assert!(segments.len() > 2);
         let sites = damage_sites(&disk, false, false);
         for sealed in &segments[..segments.len() - 1] {
-            let all = frames(*sealed, &disk.content(*sealed).expect("file exists"));
-            let here = sites.iter().filter(|site| site.file == *sealed);
-            assert_eq!(here.count(), all.len());
+            let all = intact_frames(*sealed, &disk.content(*sealed).expect("file exists"));
+            let segment_sites = sites.iter().filter(|site| site.file == *sealed);
+            assert_eq!(segment_sites.count(), all.len());
         }
     }
 

@@ -49,7 +49,7 @@ pub(crate) struct StoreNode {
     startup_outputs: ReplicaOutputs,
     /// The requester of each pending token.
     pending: BTreeMap<u64, Requester>,
-    streams: BTreeMap<WatchId, ServedWatch>,
+    watches: BTreeMap<WatchId, ServedWatch>,
     last_token: u64,
     responses: Vec<(NodeId, SimResponse)>,
     upgrade: FeatureUpgrade,
@@ -73,9 +73,9 @@ enum Requester {
 struct ServedWatch {
     client: NodeId,
     request_id: u64,
-    sent: u64,
-    granted: u64,
-    credit: u64,
+    sent_batches: u64,
+    granted_credit: u64,
+    initial_credit: u64,
 }
 
 struct ModelDirectory<D>(D);
@@ -86,9 +86,9 @@ impl<D: Borrow<ModelDisk>> DirectoryImage for ModelDirectory<D> {
     }
 
     fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
-        let is_damage = self.0.borrow().files().contains(&file);
-        let reason = if is_damage { "input/output error" } else { "file not found" };
-        let error = || ImageReadError { file, reason: reason.into(), is_corruption: is_damage };
+        let is_corruption = self.0.borrow().files().contains(&file);
+        let reason = if is_corruption { "input/output error" } else { "file not found" };
+        let error = || ImageReadError { file, reason: reason.into(), is_corruption };
         self.0.borrow().read(file, offset, len).ok_or_else(error)
     }
 
@@ -110,21 +110,25 @@ impl SimNode for StoreNode {
         disk: &ModelDisk,
     ) -> Result<Self, NodeOpenError> {
         let founders = if setup.is_founder { u64::from(setup.members) } else { 0 };
-        let fresh = BootstrapConfig {
+        let bootstrap_config = BootstrapConfig {
             identity: StoreIdentity { cluster: CLUSTER, member: setup.member },
             membership: synod_raft::Membership::new((1..=founders).map(MemberId::new)),
         };
         let seed = setup.rngs.number(RngDomain::Open, setup.member.get(), setup.start_count);
-        let (replica, startup_outputs) =
-            Replica::open(now, options(setup.script), fresh, seed, &ModelDirectory(disk)).map_err(
-                |error| NodeOpenError {
-                    reason: error.to_string(),
-                    has_lost_vote: matches!(
-                        error,
-                        MachineOpenError::Log(RecoverError::HardStateLost { .. })
-                    ),
-                },
-            )?;
+        let (replica, startup_outputs) = Replica::open(
+            now,
+            options(setup.script),
+            bootstrap_config,
+            seed,
+            &ModelDirectory(disk),
+        )
+        .map_err(|error| NodeOpenError {
+            reason: error.to_string(),
+            has_lost_vote: matches!(
+                error,
+                MachineOpenError::Log(RecoverError::HardStateLost { .. })
+            ),
+        })?;
         let owner = replica.identity().member;
         if owner != setup.member {
             let reason = format!("the disk belongs to n{}", owner.get());
@@ -135,7 +139,7 @@ impl SimNode for StoreNode {
             replica,
             startup_outputs,
             pending: BTreeMap::new(),
-            streams: BTreeMap::new(),
+            watches: BTreeMap::new(),
             last_token: 0,
             responses: Vec::new(),
             upgrade: FeatureUpgrade::new(setup.script),
@@ -159,7 +163,7 @@ impl SimNode for StoreNode {
             NodeInput::DiskDone { lane, ticket } => ReplicaInput::DiskDone { lane, ticket },
             NodeInput::DiskFailed { reason } => ReplicaInput::DiskFailed { reason },
             NodeInput::DiskRead { ticket, bytes } => ReplicaInput::DiskRead { ticket, bytes },
-            NodeInput::Operate { token, action } => {
+            NodeInput::Admin { token, action } => {
                 let token = self.issue_token(Requester::Operator { token });
                 match action {
                     AdminAction::Change(change) => ReplicaInput::ChangeMembership { token, change },
@@ -213,12 +217,12 @@ impl SimNode for StoreNode {
                 RaftRole::PreCandidate => "pre-candidate",
             },
             is_leader: status.role == RaftRole::Leader,
-            has_authority: status.is_confirmed_leader,
+            is_confirmed_leader: status.is_confirmed_leader,
             term: status.term,
             vote: status.vote,
             commit: status.commit,
             applied: self.replica.applied(),
-            last: status.last.index,
+            last_index: status.last.index,
             is_durable: status.durable == status.last.index,
             is_damaged: status.lost_up_to.index != LogIndex::ZERO
                 || !self.replica.has_all_records(),
@@ -273,7 +277,7 @@ impl SimNode for StoreNode {
         restore::restore(disk, script)
     }
 
-    fn recall_committed(&mut self, committed: LogPosition) {
+    fn restore_commit(&mut self, committed: LogPosition) {
         self.replica.restore_commit(committed);
     }
 
@@ -369,11 +373,11 @@ impl StoreNode {
                     consistency,
                 }
             }
-            SimRequestBody::ReadRecords { pick, bytes_max, is_linearizable } => {
+            SimRequestBody::ReadRecords { selector, bytes_max, is_linearizable } => {
                 ReplicaInput::ReadRecords {
                     token: self.issue_token(requester),
                     keyspace: KEYSPACE,
-                    selector: pick,
+                    selector,
                     bytes_max,
                     consistency: consistency(is_linearizable),
                 }
@@ -381,14 +385,14 @@ impl StoreNode {
             SimRequestBody::Watch { from, credit, span } => {
                 let token = self.issue_token(requester);
                 let watch = WatchId::new(self.last_token);
-                let stream = ServedWatch {
+                let served_watch = ServedWatch {
                     client,
                     request_id,
-                    sent: 0,
-                    granted: u64::from(credit),
-                    credit: u64::from(credit),
+                    sent_batches: 0,
+                    granted_credit: u64::from(credit),
+                    initial_credit: u64::from(credit),
                 };
-                self.streams.insert(watch, stream);
+                self.watches.insert(watch, served_watch);
                 let range = span.map_or_else(KeyRange::all, key_range);
                 let from = (from > synod_base::Revision::ZERO).then_some(from);
                 ReplicaInput::WatchOpen { token, watch, keyspace: KEYSPACE, range, from, credit }
@@ -403,22 +407,26 @@ impl StoreNode {
         consumed: u64,
         is_ping: bool,
     ) -> Option<ReplicaInput> {
-        let mut streams = self.streams.iter_mut();
-        let found =
-            streams.find(|(_, stream)| (stream.client, stream.request_id) == (client, request_id));
-        let Some((watch, stream)) = found else {
+        let mut watches = self.watches.iter_mut();
+        let found = watches.find(|(_, served_watch)| {
+            (served_watch.client, served_watch.request_id) == (client, request_id)
+        });
+        let Some((watch, served_watch)) = found else {
             self.responses
                 .push((client, SimResponse { request_id, body: SimResponseBody::WatchNotFound }));
             return None;
         };
-        let sent = stream.sent;
+        let sent = served_watch.sent_batches;
         if is_ping {
-            self.responses
-                .push((client, SimResponse { request_id, body: SimResponseBody::Alive { sent } }));
+            self.responses.push((
+                client,
+                SimResponse { request_id, body: SimResponseBody::Alive { sent_batches: sent } },
+            ));
         }
-        let total = stream.credit + consumed;
-        let batches = u32::try_from(total.saturating_sub(stream.granted)).unwrap_or(u32::MAX);
-        stream.granted = stream.granted.max(total);
+        let total = served_watch.initial_credit + consumed;
+        let batches =
+            u32::try_from(total.saturating_sub(served_watch.granted_credit)).unwrap_or(u32::MAX);
+        served_watch.granted_credit = served_watch.granted_credit.max(total);
         (batches > 0).then_some(ReplicaInput::WatchCredit { watch: *watch, batches })
     }
 
@@ -438,22 +446,27 @@ impl StoreNode {
             }
             ReplicaOutput::Warn(_) => {}
             ReplicaOutput::WatchBatch { watch, events, revision } => {
-                if let Some(stream) = self.streams.get_mut(&watch) {
+                if let Some(served_watch) = self.watches.get_mut(&watch) {
                     let body = SimResponseBody::Batch {
-                        nth: stream.sent,
+                        batch_index: served_watch.sent_batches,
                         events: events.into(),
                         revision,
                     };
-                    stream.sent += 1;
-                    self.responses
-                        .push((stream.client, SimResponse { request_id: stream.request_id, body }));
+                    served_watch.sent_batches += 1;
+                    self.responses.push((
+                        served_watch.client,
+                        SimResponse { request_id: served_watch.request_id, body },
+                    ));
                 }
             }
             ReplicaOutput::WatchEnded { watch, error } => {
-                if let Some(stream) = self.streams.remove(&watch) {
-                    let body = SimResponseBody::Ended { nth: stream.sent, error };
-                    self.responses
-                        .push((stream.client, SimResponse { request_id: stream.request_id, body }));
+                if let Some(served_watch) = self.watches.remove(&watch) {
+                    let body =
+                        SimResponseBody::Ended { batch_index: served_watch.sent_batches, error };
+                    self.responses.push((
+                        served_watch.client,
+                        SimResponse { request_id: served_watch.request_id, body },
+                    ));
                 }
             }
         }
@@ -468,13 +481,13 @@ impl StoreNode {
         match self.pending.remove(&token.get()) {
             Some(Requester::Client { client, request_id }) => {
                 if result.is_err() {
-                    self.streams.remove(&WatchId::new(token.get()));
+                    self.watches.remove(&WatchId::new(token.get()));
                 }
                 let body = SimResponseBody::Result(Box::new(result));
                 self.responses.push((client, SimResponse { request_id, body }));
             }
             Some(Requester::Operator { token }) => {
-                effects.push(NodeEffect::Operated { token, is_done: result.is_ok() });
+                effects.push(NodeEffect::AdminResult { token, succeeded: result.is_ok() });
             }
             Some(Requester::Upgrade) => self.upgrade.is_proposed = false,
             None => {}
@@ -532,7 +545,7 @@ fn consistency(is_linearizable: bool) -> ReadConsistency {
 
 fn options(script: &Script) -> ReplicaOptions {
     let tuning = &script.tuning;
-    let bytes = |bytes: u32| bytes.max(1) as usize;
+    let at_least_one = |at_least_one: u32| at_least_one.max(1) as usize;
     let history = HistoryBudget {
         // Tight, so that automatic compaction has something to do.
         bytes: tuning.history_revisions * 128,
@@ -549,17 +562,18 @@ fn options(script: &Script) -> ReplicaOptions {
     let wait_max_us = match tuning.wait_max_us {
         // Often shorter than an election, so that requests time out.
         0 => (1 + script.seed % 8) * tuning.election_timeout_us,
-        given => given,
+        configured => configured,
     };
     let raft = synod_raft::RaftOptions {
         election_timeout: Duration::from_micros(tuning.election_timeout_us),
         heartbeat_interval: Duration::from_micros(tuning.heartbeat_us),
         request_timeout: Duration::from_micros(wait_max_us),
-        append_bytes_max: bytes(tuning.append_bytes_max),
-        in_flight_bytes_max: bytes(tuning.append_bytes_max) * bytes(tuning.in_flight_max),
-        in_flight_max: bytes(tuning.in_flight_max),
-        uncommitted_bytes_max: bytes(tuning.uncommitted_bytes_max),
-        apply_bytes_max: 4 * bytes(tuning.append_bytes_max),
+        append_bytes_max: at_least_one(tuning.append_bytes_max),
+        in_flight_bytes_max: at_least_one(tuning.append_bytes_max)
+            * at_least_one(tuning.in_flight_max),
+        in_flight_max: at_least_one(tuning.in_flight_max),
+        uncommitted_bytes_max: at_least_one(tuning.uncommitted_bytes_max),
+        apply_bytes_max: 4 * at_least_one(tuning.append_bytes_max),
         retained_bytes_max: tuning.retained_bytes_max as usize,
         replicated_bytes_max: tuning.retained_bytes_max as usize / 16,
         snapshot_chunk_bytes: tuning.snapshot_chunk_bytes,
@@ -569,14 +583,14 @@ fn options(script: &Script) -> ReplicaOptions {
         segment_bytes: tuning.segment_bytes,
         record_file_bytes: match tuning.record_file_bytes {
             0 => ReplicaOptions::default().record_file_bytes,
-            given => given.into(),
+            configured => configured.into(),
         },
         replay_bytes_max: match tuning.replay_bytes_max {
             0 => u64::MAX,
-            given => given.into(),
+            configured => configured.into(),
         },
         snapshot_after_bytes: tuning.snapshot_after_bytes,
-        snapshot_chunk_bytes: bytes(tuning.snapshot_chunk_bytes),
+        snapshot_chunk_bytes: at_least_one(tuning.snapshot_chunk_bytes),
         poll: PollBudget { bytes_max: tuning.snapshot_chunk_bytes.into(), ..PollBudget::default() },
         history: if tuning.history_revisions == 0 { HistoryBudget::default() } else { history },
         sessions,

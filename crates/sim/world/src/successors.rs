@@ -11,16 +11,16 @@ use crate::node::SimNode;
 use crate::world::World;
 
 impl<G: SimNode> World<'_, G> {
-    pub(crate) fn force(&mut self, number: u32, keep: CrashRetention) -> bool {
+    pub(crate) fn force_new_cluster(&mut self, number: u32, retention: CrashRetention) -> bool {
         let mut rng = self.ctx.rngs.rng(RngDomain::Crash, u64::from(number) << 33, 0);
         let mut drive = SimDrive::default();
         drive.model = self.member(number).drive.model.clone();
-        drive.crash(keep, &mut rng);
+        drive.crash(retention, &mut rng);
         let script = self.ctx.script;
         self.start_successor(number, || G::force(drive.model, script))
     }
 
-    pub(crate) fn restore(&mut self, number: u32) -> bool {
+    pub(crate) fn restore_new_cluster(&mut self, number: u32) -> bool {
         let (disk, script) = (self.member(number).drive.model.clone(), self.ctx.script);
         self.start_successor(number, || G::restore(&disk, script))
     }
@@ -33,8 +33,9 @@ impl<G: SimNode> World<'_, G> {
         start: impl FnOnce() -> Option<Result<Successor, String>>,
     ) -> bool {
         let member = self.member(number);
-        let is_intact =
-            member.damaged.is_none() && !member.may_refuse && member.corrupt_snapshot.is_none();
+        let is_intact = member.damaged_until.is_none()
+            && !member.may_refuse_start
+            && member.corrupt_snapshot.is_none();
         let Some(node) = member.node.as_ref().filter(|_| is_intact && !member.was_sole_voter)
         else {
             return false;

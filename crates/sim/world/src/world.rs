@@ -36,13 +36,13 @@ const STEP_TIMES_US: [u64; 4] = [2, 10, 50, 150];
 const EVENTS_PER_SECOND_MAX: u64 = 2_000_000;
 
 /// More queued events than this indicate a leak.
-const QUEUED_MAX: usize = 200_000;
+const QUEUED_EVENTS_MAX: usize = 200_000;
 
 /// More messages than this waiting for one member's disk indicate a leak.
-const HELD_MAX: usize = 50_000;
+const DEFERRED_MESSAGES_MAX: usize = 50_000;
 
 /// The minimum downtime after a full disk or a failed write.
-const RETRY_US: u64 = 500_000;
+const RESTART_DELAY_US: u64 = 500_000;
 
 pub(crate) struct World<'r, G: SimNode> {
     pub(crate) ctx: SimContext<'r, G>,
@@ -124,7 +124,7 @@ impl<'r, G: SimNode> World<'r, G> {
         let index = self.members.len();
         let rate = params.rate_ppm.get(index).copied().unwrap_or(0);
         let offset = params.offset_us.get(index).copied().unwrap_or(0);
-        self.ctx.addresses.push(number);
+        self.ctx.client_endpoints.push(number);
         let mut rng = self.ctx.rngs.rng(RngDomain::StepTime, u64::from(number), 0);
         let step_time = STEP_TIMES_US[usize::try_from(rng.below(4)).expect("index fits in usize")];
         let (clock, step_time) = (SimClock::new(rate, offset), Duration::from_micros(step_time));
@@ -135,7 +135,7 @@ impl<'r, G: SimNode> World<'r, G> {
 
     fn run_events(&mut self) {
         while self.ctx.violation.is_none() && !self.convergence.is_over() {
-            let Some(event) = self.ctx.next() else { break };
+            let Some(event) = self.ctx.next_event() else { break };
             self.on_event(event);
             self.check_bounds();
         }
@@ -147,7 +147,7 @@ impl<'r, G: SimNode> World<'r, G> {
             SimEvent::Call { op } => self.on_call(op),
             SimEvent::ClientTimer { client, timer } => {
                 self.clients.on_timer(&mut self.ctx, client, timer);
-                self.next_call(client);
+                self.start_next_call(client);
             }
             SimEvent::Disk { member, generation, lane } => {
                 if self.member(member).generation == generation {
@@ -161,15 +161,15 @@ impl<'r, G: SimNode> World<'r, G> {
             SimEvent::Dial { member, generation } => self.on_dial(member, generation),
             SimEvent::RepairDirectory { member } => self.repair_directory(member),
             SimEvent::Open { member, generation } => {
-                let found = self.member(member);
-                if found.generation == generation && !found.is_up() && !found.is_lost {
-                    self.open(member);
+                let state = self.member(member);
+                if state.generation == generation && !state.is_up() && !state.is_lost {
+                    self.open_member(member);
                 }
             }
             SimEvent::Operator => self.on_operator(),
             SimEvent::Process { member, generation } => {
                 if self.member(member).generation == generation {
-                    self.process(member);
+                    self.run_step(member);
                 }
             }
             SimEvent::Retire { member } => self.retire(member),
@@ -191,26 +191,34 @@ impl<'r, G: SimNode> World<'r, G> {
             if self.ctx.recorder.is_tracing() { G::label(&arrived.packet) } else { String::new() };
         let (from, to) = (arrived.from, arrived.to);
         if to >= FIRST_CLIENT {
-            self.ctx.trace(to, arrived.sent, || TraceEventKind::Delivered { message, label });
+            self.ctx.trace(to, arrived.send_event, || TraceEventKind::Delivered { message, label });
             if let Packet::Response(response) = arrived.packet {
                 self.clients.on_response(&mut self.ctx, to, from, response);
-                self.next_call(to);
+                self.start_next_call(to);
             }
             return;
         }
         let is_up = self.members.get(to as usize - 1).is_some_and(SimMember::is_up);
         if !is_up {
             let reason = "the member is down";
-            self.ctx.trace(to, arrived.sent, || TraceEventKind::Dropped { message, label, reason });
+            self.ctx.trace(to, arrived.send_event, || TraceEventKind::Dropped {
+                message,
+                label,
+                reason,
+            });
             return;
         }
         if from < FIRST_CLIENT && !self.is_connected(from, to) {
             let reason = "there is no connection";
-            self.ctx.trace(to, arrived.sent, || TraceEventKind::Dropped { message, label, reason });
+            self.ctx.trace(to, arrived.send_event, || TraceEventKind::Dropped {
+                message,
+                label,
+                reason,
+            });
             return;
         }
         let cause =
-            self.ctx.trace(to, arrived.sent, || TraceEventKind::Delivered { message, label });
+            self.ctx.trace(to, arrived.send_event, || TraceEventKind::Delivered { message, label });
         let input = match arrived.packet {
             Packet::Request(request) => NodeInput::Request { client: from, request },
             Packet::Message(message) => {
@@ -235,7 +243,7 @@ impl<'r, G: SimNode> World<'r, G> {
     }
 
     /// Runs one step: handles all queued inputs, then flushes once.
-    fn process(&mut self, number: u32) {
+    fn run_step(&mut self, number: u32) {
         let now = self.ctx.now;
         let member = &mut self.members[number as usize - 1];
         if now < member.paused_until {
@@ -245,10 +253,10 @@ impl<'r, G: SimNode> World<'r, G> {
         member.is_step_scheduled = false;
         let Some(mut node) = member.node.take() else { return };
         self.active_member = Some(number);
-        let before = self.ctx.recorder.is_tracing().then(|| node.status());
-        let (local, wall) = (member.clock.local(now), member.clock.wall(now));
+        let status_before = self.ctx.recorder.is_tracing().then(|| node.status());
+        let (local_time, wall_time) = (member.clock.local(now), member.clock.wall(now));
         let mut inbox = std::mem::take(&mut member.inbox);
-        let causes: Vec<(Option<MemberId>, Option<EventId>)> = if before.is_some() {
+        let causes: Vec<(Option<MemberId>, Option<EventId>)> = if status_before.is_some() {
             inbox.iter().map(|(input, cause)| (sender(input), *cause)).collect()
         } else {
             Vec::new()
@@ -257,31 +265,32 @@ impl<'r, G: SimNode> World<'r, G> {
         for (input, cause) in inbox.drain(..) {
             self.ctx.stats.inputs += 1;
             if let NodeInput::DiskDone { lane: DiskLane::Log, ticket } = input {
-                self.release_held(number, ticket, cause);
+                self.release_deferred(number, ticket, cause);
             }
             if self.peer_progress.admits(number, &input) {
-                node.handle(&mut self.ctx.observer_for(number), local, wall, input);
+                node.handle(&mut self.ctx.observer_for(number), local_time, wall_time, input);
             }
         }
         let mut effects = std::mem::take(&mut self.effects);
-        node.flush(&mut self.ctx.observer_for(number), local, &mut effects);
+        node.flush(&mut self.ctx.observer_for(number), local_time, &mut effects);
         self.active_member = None;
-        let after = before.is_some().then(|| node.status());
+        let status_after = status_before.is_some().then(|| node.status());
         let member = &mut self.members[number as usize - 1];
-        self.peer_progress.on_step(number, &*node, member.durable, &mut effects);
-        member.was_sole_voter |= node.membership().is_some_and(|all| all.voters() == [member.id()]);
-        if let Some(newest) = member.damaged {
+        self.peer_progress.on_step(number, &*node, member.durable_ticket, &mut effects);
+        member.was_sole_voter |=
+            node.membership().is_some_and(|membership| membership.voters() == [member.id()]);
+        if let Some(recovery_index) = member.damaged_until {
             let status = node.status();
-            if status.applied >= newest && !status.is_damaged {
-                member.damaged = None;
+            if status.applied >= recovery_index && !status.is_damaged {
+                member.damaged_until = None;
             }
         }
         member.node = Some(node);
         member.inbox = inbox;
         member.busy_until = now + member.step_time;
-        if let (Some(before), Some(after)) = (before, after) {
+        if let (Some(status_before), Some(status_after)) = (status_before, status_after) {
             let cause = causes.last().and_then(|(_, cause)| *cause);
-            for label in G::change_labels(&before, &after) {
+            for label in G::change_labels(&status_before, &status_after) {
                 self.ctx.trace(number, cause, || TraceEventKind::State { label });
             }
         }
@@ -298,17 +307,17 @@ impl<'r, G: SimNode> World<'r, G> {
         causes: &[(Option<MemberId>, Option<EventId>)],
     ) {
         let generation = self.member(number).generation;
-        let last = causes.last().and_then(|(_, cause)| *cause);
+        let last_cause = causes.last().and_then(|(_, cause)| *cause);
         // Attribute a reply to its recipient's latest message, even if the batch had later inputs.
         let cause_for = |to: Option<MemberId>| {
             let trigger = causes.iter().rev().find(|(from, _)| from.is_some() && *from == to);
-            trigger.map_or(last, |(_, cause)| *cause)
+            trigger.map_or(last_cause, |(_, cause)| *cause)
         };
         let mut halt = None;
         for effect in effects.drain(..) {
             match effect {
                 NodeEffect::Decided { value } => self.on_decided(number, value),
-                NodeEffect::Disk(job) => self.submit(number, job, last),
+                NodeEffect::Disk(job) => self.submit_disk_job(number, job, last_cause),
                 NodeEffect::DiskRead { ticket, file, offset, len } => {
                     self.member(number).drive.read(ticket, file, offset, len);
                     self.ctx.schedule_after_us(
@@ -317,17 +326,22 @@ impl<'r, G: SimNode> World<'r, G> {
                     );
                 }
                 NodeEffect::Halt { reason } => halt = Some(reason),
-                NodeEffect::Operated { token, is_done } => {
+                NodeEffect::AdminResult { token, succeeded: is_done } => {
                     self.operator.on_response(token, is_done);
                 }
                 NodeEffect::Send { to, message, after } => {
                     let cause = cause_for(Some(to));
                     let member = self.member(number);
                     match after {
-                        Some(after) if after > member.durable => {
-                            member.held.push_back(DeferredMessage { to, message, after, cause });
+                        Some(after) if after > member.durable_ticket => {
+                            member.deferred_messages.push_back(DeferredMessage {
+                                to,
+                                message,
+                                after,
+                                cause,
+                            });
                         }
-                        _ => self.release(number, to, message, cause),
+                        _ => self.release_message(number, to, message, cause),
                     }
                 }
                 NodeEffect::Respond { client, response } => {
@@ -346,10 +360,10 @@ impl<'r, G: SimNode> World<'r, G> {
             let message = format!("n{number} has chosen #{value}, which no client proposed");
             self.ctx.fail("validity", vec![number], message);
         }
-        let (chosen, by) = *self.decided.get_or_insert((value, number));
+        let (chosen, first_member) = *self.decided.get_or_insert((value, number));
         if chosen != value {
-            let message = format!("n{by} has chosen #{chosen}, and n{number} #{value}");
-            self.ctx.fail("agreement", vec![by, number], message);
+            let message = format!("n{first_member} has chosen #{chosen}, and n{number} #{value}");
+            self.ctx.fail("agreement", vec![first_member, number], message);
         }
     }
 
@@ -361,12 +375,12 @@ impl<'r, G: SimNode> World<'r, G> {
             return;
         };
         let mut at = member.clock.to_true_time(due).max(now);
-        let (late_us, until) = member.timer_delay;
-        if now < until {
+        let (late_us, delayed_until) = member.timer_delay;
+        if now < delayed_until {
             at = at + Duration::from_micros(late_us);
         }
-        if member.timer.is_none_or(|set| at < set) {
-            member.timer = Some(at);
+        if member.timer_deadline.is_none_or(|scheduled_at| at < scheduled_at) {
+            member.timer_deadline = Some(at);
             let generation = member.generation;
             self.ctx.schedule_at(at, SimEvent::Timer { member: number, generation });
         }
@@ -375,13 +389,13 @@ impl<'r, G: SimNode> World<'r, G> {
     fn on_timer(&mut self, number: u32, generation: u32) {
         let now = self.ctx.now;
         let member = self.member(number);
-        if member.generation != generation || member.timer != Some(now) {
+        if member.generation != generation || member.timer_deadline != Some(now) {
             return;
         }
-        member.timer = None;
-        let local = member.clock.local(now);
+        member.timer_deadline = None;
+        let local_time = member.clock.local(now);
         let due = member.node.as_ref().and_then(|node| node.next_timeout());
-        if due.is_some_and(|due| due <= local) {
+        if due.is_some_and(|due| due <= local_time) {
             let cause =
                 self.ctx.trace(number, None, || TraceEventKind::Timer { label: "timeout".into() });
             self.deliver(number, NodeInput::Timeout, cause);
@@ -391,7 +405,7 @@ impl<'r, G: SimNode> World<'r, G> {
     }
 
     /// Opens a member from its disk.
-    fn open(&mut self, number: u32) {
+    fn open_member(&mut self, number: u32) {
         let script = self.ctx.script;
         let rngs = self.ctx.rngs;
         let now = self.ctx.now;
@@ -406,9 +420,9 @@ impl<'r, G: SimNode> World<'r, G> {
         };
         member.start_count += 1;
         self.active_member = Some(number);
-        let local = member.clock.local(now);
+        let local_time = member.clock.local(now);
         let opened =
-            G::open(&setup, &mut self.ctx.observer_for(number), local, &member.drive.model);
+            G::open(&setup, &mut self.ctx.observer_for(number), local_time, &member.drive.model);
         self.active_member = None;
         self.ctx.recorder.mix(u64::from(number) ^ now.as_nanos() << 8);
         match opened {
@@ -432,7 +446,7 @@ impl<'r, G: SimNode> World<'r, G> {
     }
 
     /// Stops a member. It loses its in-memory state, and unsynced writes according to `keep`.
-    pub(crate) fn crash(&mut self, number: u32, keep: CrashRetention, is_damaged: bool) {
+    pub(crate) fn crash(&mut self, number: u32, retention: CrashRetention, is_damaged: bool) {
         let mut rng = self.ctx.rngs.rng(
             RngDomain::Crash,
             u64::from(number),
@@ -444,34 +458,35 @@ impl<'r, G: SimNode> World<'r, G> {
         }
         let id = member.id();
         if member.has_corrupt_snapshot() {
-            member.damaged = member.damaged.max(Some(member.status().last));
-            member.may_refuse = true;
+            member.damaged_until = member.damaged_until.max(Some(member.status().last_index));
+            member.may_refuse_start = true;
         }
         // Until the member has recovered its lost data, any restart may reveal the loss.
-        let is_damaged = is_damaged || member.damaged.is_some();
+        let is_damaged = is_damaged || member.damaged_until.is_some();
         member.stop();
-        member.drive.crash(keep, &mut rng);
+        member.drive.crash(retention, &mut rng);
         self.ctx.stats.crashes += 1;
         self.ctx.recorder.mix(u64::from(number) << 32 ^ 0xc4a5);
         self.ctx.observe(&Observation::Crashed { member: id, is_damaged });
     }
 
     /// Schedules the member's start after `us` microseconds.
-    pub(crate) fn open_after(&mut self, number: u32, us: u64) {
+    pub(crate) fn open_after(&mut self, number: u32, micros: u64) {
         let generation = self.member(number).generation;
-        self.ctx.schedule_after_us(us, SimEvent::Open { member: number, generation });
+        self.ctx.schedule_after_us(micros, SimEvent::Open { member: number, generation });
     }
 
     fn on_halt(&mut self, number: u32, reason: &str) {
         let now = self.ctx.now;
         let member = self.member(number);
-        let (failure, full) = (member.drive.failure(), member.drive.full_until());
+        let (failure, full_until) = (member.drive.failure(), member.drive.full_until());
         let down_us = match failure {
             Some(DriveFailure::Full) => {
-                let full_us = u64::try_from(full.since(now).as_micros()).unwrap_or(RETRY_US);
-                full_us.max(RETRY_US)
+                let full_us =
+                    u64::try_from(full_until.since(now).as_micros()).unwrap_or(RESTART_DELAY_US);
+                full_us.max(RESTART_DELAY_US)
             }
-            Some(DriveFailure::UnreadablePage) => RETRY_US,
+            Some(DriveFailure::UnreadablePage) => RESTART_DELAY_US,
             Some(DriveFailure::Sync { down_us }) => down_us,
             None => {
                 let message =
@@ -491,12 +506,12 @@ impl<'r, G: SimNode> World<'r, G> {
         let client = self.ctx.script.calls[op as usize].item.client;
         if let Some(queue) = self.call_queues.get_mut(client as usize) {
             queue.push_back(op);
-            self.next_call(FIRST_CLIENT + client);
+            self.start_next_call(FIRST_CLIENT + client);
         }
     }
 
     /// Starts the client's next queued call if it is idle.
-    fn next_call(&mut self, client: NodeId) {
+    fn start_next_call(&mut self, client: NodeId) {
         let index = (client - FIRST_CLIENT) as usize;
         while self.ctx.violation.is_none()
             && !self.call_queues[index].is_empty()
@@ -519,15 +534,19 @@ impl<'r, G: SimNode> World<'r, G> {
             let message = format!("more than {EVENTS_PER_SECOND_MAX} events in one second");
             self.ctx.fail("busy-loop", Vec::new(), message);
         }
-        if self.ctx.queued() > QUEUED_MAX {
-            let message = format!("more than {QUEUED_MAX} events and messages are queued");
+        if self.ctx.queue_len() > QUEUED_EVENTS_MAX {
+            let message = format!("more than {QUEUED_EVENTS_MAX} events and messages are queued");
             self.ctx.fail("memory", Vec::new(), message);
         }
         if events.is_multiple_of(1024)
-            && let Some(member) = self.members.iter().find(|member| member.held.len() > HELD_MAX)
+            && let Some(member) = self
+                .members
+                .iter()
+                .find(|member| member.deferred_messages.len() > DEFERRED_MESSAGES_MAX)
         {
             let number = member.number;
-            let message = format!("n{number} has {HELD_MAX} messages waiting for its disk");
+            let message =
+                format!("n{number} has {DEFERRED_MESSAGES_MAX} messages waiting for its disk");
             self.ctx.fail("memory", vec![number], message);
         }
     }
@@ -535,7 +554,7 @@ impl<'r, G: SimNode> World<'r, G> {
     fn finish(mut self) -> RunResult {
         let end = self.end_state();
         let mut stats = self.ctx.stats;
-        stats.simulated = self.ctx.now;
+        stats.simulated_time = self.ctx.now;
         stats.syncs = self.members.iter().map(|member| member.drive.syncs()).sum();
         if let Some(Violation { message, nodes, .. }) = self.ctx.violation.clone() {
             let node = nodes.first().copied().unwrap_or(0);
@@ -552,9 +571,10 @@ impl<'r, G: SimNode> World<'r, G> {
     fn end_state(&self) -> EndState {
         let leader = self.leader().map(|leader| &self.members[leader as usize - 1]);
         let membership = leader.and_then(SimMember::membership);
-        let belongs = |member: &SimMember<G>| {
-            let is_in = membership.is_none_or(|all| all.members().any(|id| id == member.id()));
-            is_in
+        let must_converge = |member: &SimMember<G>| {
+            let is_member = membership
+                .is_none_or(|membership| membership.members().any(|id| id == member.id()));
+            is_member
                 && (self.ctx.script.mode == RunMode::Safety
                     || self.convergence.is_core(member.number))
         };
@@ -563,10 +583,10 @@ impl<'r, G: SimNode> World<'r, G> {
             members: self
                 .members
                 .iter()
-                .filter(|member| belongs(member))
+                .filter(|member| must_converge(member))
                 .filter_map(|member| member.node.as_ref()?.end_state(&member.drive))
                 .collect(),
-            voters: membership.map_or_else(Vec::new, |all| all.voters().to_vec()),
+            voters: membership.map_or_else(Vec::new, |membership| membership.voters().to_vec()),
             restored_record_files: self.restored_record_files(),
         }
     }
@@ -599,18 +619,19 @@ impl<'r, G: SimNode> World<'r, G> {
         let leader = self.leader()?;
         let member = &self.members[leader as usize - 1];
         let status = member.status();
-        let belongs = member.membership()?.members().any(|id| id == member.id());
-        let is_confirmed = status.has_authority && status.applied == status.last && belongs;
+        let is_member = member.membership()?.members().any(|id| id == member.id());
+        let is_confirmed =
+            status.is_confirmed_leader && status.applied == status.last_index && is_member;
         is_confirmed.then_some(leader)
     }
 
     /// Returns the running leader with the highest term.
     pub(crate) fn leader(&self) -> Option<u32> {
-        let up = self.members.iter().filter_map(|member| {
+        let leaders = self.members.iter().filter_map(|member| {
             let status = member.node.as_ref()?.status();
             status.is_leader.then_some((status.term, member.number))
         });
-        up.max().map(|(_, number)| number)
+        leaders.max().map(|(_, number)| number)
     }
 }
 
@@ -623,6 +644,6 @@ fn sender<G: SimNode>(input: &NodeInput<G>) -> Option<MemberId> {
 }
 
 /// Returns the time `us` microseconds after the start of the run.
-pub(crate) fn time_from_us(us: u64) -> Time {
-    Time::ZERO + Duration::from_micros(us)
+pub(crate) fn time_from_us(micros: u64) -> Time {
+    Time::ZERO + Duration::from_micros(micros)
 }

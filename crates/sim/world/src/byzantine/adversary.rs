@@ -4,10 +4,10 @@
 //! A lie has up to two parts: one alters outgoing messages, and the other injects extra messages on
 //! every tick.
 
+mod attacker_context;
 mod certificates;
 mod coalition;
 mod forgery;
-mod liar_context;
 mod noise;
 mod proposals;
 mod replies;
@@ -23,8 +23,8 @@ use super::host::PbftHost;
 use super::{keys, settings};
 use crate::keyed_rng::RngDomain;
 use crate::network::FIRST_CLIENT;
+use attacker_context::AttackerContext;
 use coalition::Coalition;
-use liar_context::LiarContext;
 
 pub(super) struct Adversary {
     coalition: Coalition,
@@ -35,7 +35,7 @@ pub(super) struct Adversary {
 
 struct ActiveLie {
     /// The index of the fault in the script.
-    fault: usize,
+    fault_index: usize,
     member: NodeId,
     lie: Lie,
 }
@@ -48,22 +48,22 @@ impl Adversary {
     }
 
     pub(super) fn controls(&self, member: NodeId) -> bool {
-        self.coalition.includes(settings::id(member))
+        self.coalition.includes(settings::member_id(member))
     }
 
     pub(super) fn has_flooded(&self) -> bool {
         self.has_flooded
     }
 
-    pub(super) fn start_lie(&mut self, fault: usize, member: NodeId, lie: Lie) {
+    pub(super) fn start_lie(&mut self, fault_index: usize, member: NodeId, lie: Lie) {
         self.has_flooded |= lie == Lie::Flood;
-        self.active_lies.push(ActiveLie { fault, member, lie });
+        self.active_lies.push(ActiveLie { fault_index, member, lie });
         // `Garble` runs last, because the other lies do arithmetic on a message's fields.
         self.active_lies.sort_by_key(|active| active.lie == Lie::CorruptBytes);
     }
 
-    pub(super) fn stop_lie(&mut self, fault: usize) {
-        self.active_lies.retain(|active| active.fault != fault);
+    pub(super) fn stop_lie(&mut self, fault_index: usize) {
+        self.active_lies.retain(|active| active.fault_index != fault_index);
     }
 
     /// Inspects an incoming packet. Returns whether it reaches the production code.
@@ -74,8 +74,8 @@ impl Adversary {
         from: NodeId,
         packet: &PbftPacket,
     ) -> bool {
-        let is_from_outside = !self.controls(from);
-        let Some((mut liar, lies)) = self.liar_context(ctx, host) else { return true };
+        let is_from_honest = !self.controls(from);
+        let Some((mut attacker, lies)) = self.attacker_context(ctx, host) else { return true };
         match packet {
             PbftPacket::Message(PbftMessage::Request(request))
             | PbftPacket::Request { request, .. } => {
@@ -86,16 +86,18 @@ impl Adversary {
                         Lie::Censor { client: victim } => {
                             is_delivered &= client != FIRST_CLIENT + victim;
                         }
-                        Lie::WrongReplies if from == client => replies::preempt(&mut liar, request),
+                        Lie::WrongReplies if from == client => {
+                            replies::send_false_replies(&mut attacker, request)
+                        }
                         _ => {}
                     }
                 }
                 return is_delivered;
             }
             PbftPacket::Message(PbftMessage::Evidence(evidence)) => {
-                return !liar.coalition.includes(evidence.first.voter);
+                return !attacker.coalition.includes(evidence.first.voter);
             }
-            PbftPacket::Message(message) if is_from_outside => liar.coalition.record(message),
+            PbftPacket::Message(message) if is_from_honest => attacker.coalition.record(message),
             _ => {}
         }
         true
@@ -109,55 +111,55 @@ impl Adversary {
         to: NodeId,
         packet: PbftPacket,
     ) {
-        let Some((mut liar, mut lies)) = self.liar_context(ctx, host) else { return };
+        let Some((mut attacker, mut lies)) = self.attacker_context(ctx, host) else { return };
         match packet {
             PbftPacket::Message(PbftMessage::Evidence(it))
-                if liar.coalition.includes(it.first.voter) => {}
+                if attacker.coalition.includes(it.first.voter) => {}
             PbftPacket::Message(message) => {
-                liar.coalition.record(&message);
-                let alter = |message, lie| alter(&mut liar, lie, to, message);
+                attacker.coalition.record(&message);
+                let alter = |message, lie| alter(&mut attacker, lie, to, message);
                 if let Some(message) = lies.try_fold(message, alter) {
-                    liar.send(to, message);
+                    attacker.send(to, message);
                 }
             }
             PbftPacket::Reply(_) if lies.any(|lie| *lie == Lie::WrongReplies) => {}
-            packet => liar.send_packet(to, packet),
+            packet => attacker.send_packet(to, packet),
         }
     }
 
     pub(super) fn on_tick(&mut self, ctx: &mut PbftSimContext<'_>, host: &PbftHost) {
-        let Some((mut liar, lies)) = self.liar_context(ctx, host) else { return };
+        let Some((mut attacker, lies)) = self.attacker_context(ctx, host) else { return };
         for lie in lies {
             match lie {
-                Lie::Flood => noise::flood(&mut liar),
-                Lie::Impersonate => forgery::impersonate(&mut liar),
-                Lie::Replay => noise::replay(&mut liar),
-                Lie::ProposeOutOfTurn => proposals::propose_out_of_turn(&mut liar),
-                Lie::WrongCertificates => certificates::send_invalid(&mut liar),
-                Lie::WrongSnapshots => snapshots::advertise(&mut liar),
+                Lie::Flood => noise::flood(&mut attacker),
+                Lie::Impersonate => forgery::impersonate(&mut attacker),
+                Lie::Replay => noise::replay(&mut attacker),
+                Lie::ProposeOutOfTurn => proposals::propose_out_of_turn(&mut attacker),
+                Lie::WrongCertificates => certificates::send_invalid(&mut attacker),
+                Lie::WrongSnapshots => snapshots::advertise(&mut attacker),
                 _ => {}
             }
         }
     }
 
     /// Returns a liar's context and active lies, or `None` for an honest or stopped member.
-    fn liar_context<'a, 'r>(
+    fn attacker_context<'a, 'r>(
         &'a mut self,
         ctx: &'a mut PbftSimContext<'r>,
         host: &'a PbftHost,
-    ) -> Option<(LiarContext<'a, 'r>, impl Iterator<Item = &'a Lie> + use<'a>)> {
+    ) -> Option<(AttackerContext<'a, 'r>, impl Iterator<Item = &'a Lie> + use<'a>)> {
         let pbft = host.pbft().filter(|_| !host.is_honest)?;
         let (coalition, rng, committee) =
             (&mut self.coalition, &mut self.rng, pbft.epochs().current());
-        let lies = self.active_lies.iter().filter(|active| active.member == host.number);
-        let liar = LiarContext { ctx, host, pbft, committee, coalition, rng, delay_us: 0 };
-        Some((liar, lies.map(|active| &active.lie)))
+        let lies = self.active_lies.iter().filter(|active| active.member == host.node_id);
+        let attacker = AttackerContext { ctx, host, pbft, committee, coalition, rng, delay_us: 0 };
+        Some((attacker, lies.map(|active| &active.lie)))
     }
 }
 
 /// Applies one lie to an outgoing message. Returns `None` to drop it.
 fn alter(
-    liar: &mut LiarContext<'_, '_>,
+    attacker: &mut AttackerContext<'_, '_>,
     lie: &Lie,
     to: NodeId,
     message: PbftMessage,
@@ -167,7 +169,7 @@ fn alter(
         (Lie::WithholdCommits, PbftMessage::Commit(_) | PbftMessage::Decisions(_))
         | (Lie::WithholdPrepares, PbftMessage::Prepare { .. }) => return None,
         (Lie::WrongStatus, PbftMessage::Status(status)) => {
-            PbftMessage::Status(noise::falsify_status(liar, status))
+            PbftMessage::Status(noise::falsify_status(attacker, status))
         }
         (Lie::DemandViewChange, PbftMessage::Status(status)) => {
             PbftMessage::Status(synod_pbft::PbftStatus { suspects: true, ..status })
@@ -176,26 +178,26 @@ fn alter(
             Lie::Delay { by_us },
             message @ (PbftMessage::NewView(_) | PbftMessage::PrePrepare { .. }),
         ) => {
-            liar.delay_us = *by_us;
+            attacker.delay_us = *by_us;
             message
         }
         (Lie::Equivocate { to: deceived }, message) => {
-            proposals::equivocate(liar, to, deceived.contains(&to), message)
+            proposals::equivocate(attacker, to, deceived.contains(&to), message)
         }
-        (Lie::CorruptBytes, message) => noise::garble(liar, message)?,
+        (Lie::CorruptBytes, message) => noise::corrupt_bytes(attacker, message)?,
         (Lie::WrongCertificates, PbftMessage::Handover(handover)) => {
-            certificates::send_stale_epoch_decisions(liar, to, &handover);
+            certificates::send_stale_epoch_decisions(attacker, to, &handover);
             PbftMessage::Handover(handover)
         }
         (Lie::WrongNewView, PbftMessage::NewView(new_view)) => {
-            PbftMessage::NewView(view_changes::new_view(liar, to, new_view))
+            PbftMessage::NewView(view_changes::falsify_new_view(attacker, to, new_view))
         }
-        (Lie::WrongSnapshots, message) => snapshots::alter(liar, message)?,
+        (Lie::WrongSnapshots, message) => snapshots::alter(attacker, message)?,
         (Lie::WrongViewChange, PbftMessage::ViewChange(change)) => {
-            PbftMessage::ViewChange(view_changes::view_change(liar, change))
+            PbftMessage::ViewChange(view_changes::falsify_view_change(attacker, change))
         }
         (lie, PbftMessage::PrePrepare { signed, batch }) => {
-            proposals::alter(liar, lie, signed, batch)
+            proposals::alter(attacker, lie, signed, batch)
         }
         (_, message) => message,
     })

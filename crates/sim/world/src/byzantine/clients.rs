@@ -74,8 +74,8 @@ impl HonestClients {
         let Some(call) = waiting.filter(|_| attempt == client.attempts) else { return };
         if ctx.wall().since(call.request.timestamp()) > ctx.options.request_lifetime / 2 {
             // The request has expired on all members, so its outcome stays unknown.
-            ctx.stats.unknown += 1;
-            client.sign(ctx, call.command);
+            ctx.stats.unknown_calls += 1;
+            client.sign_request(ctx, call.command);
         }
         client.send_request(ctx, false);
     }
@@ -110,14 +110,14 @@ impl HonestClient {
         if !self.is_waiting()
             && let Some(command) = self.queue.pop_front()
         {
-            self.sign(ctx, command);
+            self.sign_request(ctx, command);
             self.send_request(ctx, true);
         }
     }
 
-    fn sign(&mut self, ctx: &mut PbftSimContext<'_>, command: RegisterCommand) {
-        let last = self.call.as_ref().map_or(Time::ZERO, |call| call.request.timestamp());
-        let timestamp = ctx.wall().max(last + Duration::from_nanos(1));
+    fn sign_request(&mut self, ctx: &mut PbftSimContext<'_>, command: RegisterCommand) {
+        let last_timestamp = self.call.as_ref().map_or(Time::ZERO, |call| call.request.timestamp());
+        let timestamp = ctx.wall().max(last_timestamp + Duration::from_nanos(1));
         let (key, cluster) = (FakeKey::new(self.node, 0), self.epochs.first().cluster);
         let request = SignedRequest::sign(&key, cluster, 1, timestamp, operation(command));
         ctx.cause =
@@ -133,17 +133,17 @@ impl HonestClient {
         self.attempts += 1;
         let committee = self.epochs.current();
         let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(self.node), self.attempts);
-        let front = rng.below(committee.roster.members().len() as u64) as usize;
+        let unicast_index = rng.below(committee.roster.members().len() as u64) as usize;
         let is_unicast = is_first && rng.chance(150_000);
-        for (index, to) in settings::numbers(&committee.roster).enumerate() {
-            if !is_unicast || index == front {
+        for (index, to) in settings::node_ids(&committee.roster).enumerate() {
+            if !is_unicast || index == unicast_index {
                 let (request, epoch) = (request.clone(), committee.epoch);
                 ctx.send(self.node, to, PbftPacket::Request { request, epoch, is_unicast });
             }
         }
-        let wait = Duration::from_micros(ctx.script.tuning.client_timeout_us);
+        let timeout = Duration::from_micros(ctx.script.tuning.client_timeout_us);
         let timer = PbftSimEvent::ClientTimer { client: self.node, attempt: self.attempts };
-        ctx.schedule_after(wait.max(ctx.options.tick), timer);
+        ctx.schedule_after(timeout.max(ctx.options.tick), timer);
     }
 
     fn on_reply(

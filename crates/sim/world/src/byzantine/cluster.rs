@@ -54,7 +54,7 @@ impl<'r> PbftCluster<'r> {
         let members_max = count + adds.count();
         let mut ctx = PbftSimContext::new(script, members_max, is_tracing);
         if let Some(recorded) = ctx.recorder.recorded_mut() {
-            recorded.trace.nodes = columns(script, members_max);
+            recorded.trace.nodes = trace_nodes(script, members_max);
         }
         for (fault, timed) in script.faults.iter().enumerate() {
             ctx.schedule_at(time_from_us(timed.at_us), PbftSimEvent::Fault { fault });
@@ -75,37 +75,37 @@ impl<'r> PbftCluster<'r> {
             ctx,
             initial_epochs,
         };
-        for number in (1..).take(count) {
-            cluster.add_host(number);
+        for node_id in (1..).take(count) {
+            cluster.add_host(node_id);
         }
         cluster
     }
 
     /// Adds a host with an empty disk and starts it immediately.
-    pub(super) fn add_host(&mut self, number: NodeId) -> &mut PbftHost {
-        let (index, is_honest) = (self.hosts.len(), !self.adversary.controls(number));
-        let host = PbftHost::new(&self.ctx, index, number, is_honest);
+    pub(super) fn add_host(&mut self, node_id: NodeId) -> &mut PbftHost {
+        let (index, is_honest) = (self.hosts.len(), !self.adversary.controls(node_id));
+        let host = PbftHost::new(&self.ctx, index, node_id, is_honest);
         let now = self.ctx.now;
-        host.schedule(&mut self.ctx, now, HostJob::Open);
+        host.schedule(&mut self.ctx, now, HostJob::Start);
         self.hosts.push(host);
         &mut self.hosts[index]
     }
 
     /// Returns the index in `hosts` of one copy of a member.
-    pub(super) fn host_index(&self, number: NodeId, copy: TwinSide) -> Option<usize> {
+    pub(super) fn host_index(&self, node_id: NodeId, side: TwinSide) -> Option<usize> {
         let is_match =
-            |host: &PbftHost| (host.number, host.copy) == (number, copy) && !host.is_retired;
+            |host: &PbftHost| (host.node_id, host.side) == (node_id, side) && !host.is_retired;
         self.hosts.iter().position(is_match)
     }
 
     fn run_events(&mut self) {
         while self.ctx.violation.is_none()
-            && !self.convergence.is_over()
-            && let Some(event) = self.ctx.next()
+            && !self.convergence.has_converged()
+            && let Some(event) = self.ctx.next_event()
         {
             self.active_member = None;
             self.on_event(event);
-            if self.ctx.queued() > QUEUED_MAX {
+            if self.ctx.queue_len() > QUEUED_MAX {
                 self.ctx.check(violation(
                     "memory",
                     1,
@@ -124,7 +124,7 @@ impl<'r> PbftCluster<'r> {
             }
             PbftSimEvent::Fault { fault } => self.on_fault(fault),
             PbftSimEvent::FaultEnds { fault } => self.on_fault_end(fault),
-            PbftSimEvent::FaultyClient => {
+            PbftSimEvent::FaultyClientTick => {
                 self.faulty_client.on_tick(&mut self.ctx, self.oracles.committee());
             }
             PbftSimEvent::Host { host, generation, job, cause } => {
@@ -134,15 +134,19 @@ impl<'r> PbftCluster<'r> {
                 }
             }
             PbftSimEvent::CheckConvergence => self.check_convergence(),
-            PbftSimEvent::Operator => self.on_operator(),
+            PbftSimEvent::OperatorTick => self.on_operator_tick(),
         }
     }
 
-    fn on_arrival(&mut self, InFlightPbftPacket { key, side, packet, sent }: InFlightPbftPacket) {
+    fn on_arrival(
+        &mut self,
+        InFlightPbftPacket { key, side, packet, send_event }: InFlightPbftPacket,
+    ) {
         self.ctx.recorder.mix(self.ctx.now.as_nanos() ^ u64::from(key.to));
-        self.ctx.cause = sent;
-        let up = self.host_index(key.to, side).filter(|index| self.hosts[*index].process.is_some());
-        if key.to < FIRST_CLIENT && up.is_none() {
+        self.ctx.cause = send_event;
+        let running_host =
+            self.host_index(key.to, side).filter(|index| self.hosts[*index].process.is_some());
+        if key.to < FIRST_CLIENT && running_host.is_none() {
             let reason = "the member is down";
             let dropped = || TraceEventKind::Dropped {
                 message: key,
@@ -155,14 +159,14 @@ impl<'r> PbftCluster<'r> {
         let delivered =
             || TraceEventKind::Delivered { message: key, label: labels::for_packet(&packet) };
         self.ctx.cause = self.ctx.trace(key.to, delivered);
-        match up {
+        match running_host {
             Some(index) => self.driver(index).on_packet(key.from, packet),
             None => self.clients.on_packet(&mut self.ctx, &self.oracles, key.to, packet),
         }
     }
 
     fn driver(&mut self, index: usize) -> HostDriver<'_, 'r> {
-        self.active_member = Some(self.hosts[index].number);
+        self.active_member = Some(self.hosts[index].node_id);
         HostDriver {
             host: &mut self.hosts[index],
             ctx: &mut self.ctx,
@@ -173,12 +177,14 @@ impl<'r> PbftCluster<'r> {
     }
 
     fn finish(self) -> RunResult {
-        let PbftSimContext { mut stats, now, recorder: tape, violation, .. } = self.ctx;
-        stats.simulated = now;
-        let trace_hash = tape.hash();
-        let (trace, message_faults) =
-            tape.into_recorded().map(|recorded| (recorded.trace, recorded.message_faults)).unzip();
-        let end = EndState { converged: self.convergence.is_over(), ..EndState::default() };
+        let PbftSimContext { mut stats, now, recorder, violation, .. } = self.ctx;
+        stats.simulated_time = now;
+        let trace_hash = recorder.hash();
+        let (trace, message_faults) = recorder
+            .into_recorded()
+            .map(|recorded| (recorded.trace, recorded.message_faults))
+            .unzip();
+        let end = EndState { converged: self.convergence.has_converged(), ..EndState::default() };
         RunResult {
             violation,
             trace_hash,
@@ -191,8 +197,8 @@ impl<'r> PbftCluster<'r> {
 }
 
 /// Returns the diagram's columns.
-fn columns(script: &Script, members: usize) -> Vec<(NodeId, String)> {
-    let members = (1..).take(members).map(|number| (number, format!("n{number}")));
+fn trace_nodes(script: &Script, members: usize) -> Vec<(NodeId, String)> {
+    let members = (1..).take(members).map(|node_id| (node_id, format!("n{node_id}")));
     let has_faulty = script.faults.iter().any(|it| matches!(it.item, Fault::FaultyClient { .. }));
     let clients = 0..script.clients + u32::from(has_faulty);
     members.chain(clients.map(|client| (FIRST_CLIENT + client, format!("c{client}")))).collect()

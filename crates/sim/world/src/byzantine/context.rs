@@ -66,7 +66,7 @@ pub(super) enum PbftSimEvent {
     FaultEnds {
         fault: usize,
     },
-    FaultyClient,
+    FaultyClientTick,
     /// A job for a host. Ignored if the host has stopped since.
     Host {
         host: usize,
@@ -75,7 +75,7 @@ pub(super) enum PbftSimEvent {
         cause: Option<EventId>,
     },
     CheckConvergence,
-    Operator,
+    OperatorTick,
 }
 
 pub(super) enum HostJob {
@@ -86,7 +86,7 @@ pub(super) enum HostJob {
     Input(Box<PbftInput>),
     /// A received snapshot has become durable.
     SnapshotSaved(Box<SnapshotImage>),
-    Open,
+    Start,
     Step,
     Synced(Ticket),
     Timer,
@@ -97,7 +97,7 @@ pub(super) struct InFlightPbftPacket {
     /// The receiving copy, if the receiver has a twin.
     pub(super) side: TwinSide,
     pub(super) packet: PbftPacket,
-    pub(super) sent: Option<EventId>,
+    pub(super) send_event: Option<EventId>,
 }
 
 impl<'r> PbftSimContext<'r> {
@@ -132,14 +132,14 @@ impl<'r> PbftSimContext<'r> {
         self.queue.push(self.now + wait, event);
     }
 
-    pub(super) fn next(&mut self) -> Option<PbftSimEvent> {
+    pub(super) fn next_event(&mut self) -> Option<PbftSimEvent> {
         let (at, event) = self.queue.pop()?;
         (self.now, self.cause) = (at, None);
         self.stats.events += 1;
         Some(event)
     }
 
-    pub(super) fn queued(&self) -> usize {
+    pub(super) fn queue_len(&self) -> usize {
         self.queue.len()
     }
 
@@ -168,18 +168,18 @@ impl<'r> PbftSimContext<'r> {
     /// Sends a packet from one copy of a member, with an extra delay.
     pub(super) fn send_as(
         &mut self,
-        (from, copy): (NodeId, TwinSide),
+        (from, sender_side): (NodeId, TwinSide),
         to: NodeId,
         packet: PbftPacket,
         delay_us: u64,
     ) {
-        let Some(side) = self.twins.route(self.now, (from, copy), to) else { return };
+        let Some(side) = self.twins.route(self.now, (from, sender_side), to) else { return };
         let delivery = self.network.send(self.now, from, to, false);
         self.stats.messages += 1;
         self.recorder
             .mix(u64::from(from) << 48 ^ u64::from(to) << 32 ^ labels::fingerprint(&packet));
         let key = MessageKey { from, to, number: delivery.number };
-        let sent = self.trace(from, || TraceEventKind::Sent {
+        let send_event = self.trace(from, || TraceEventKind::Sent {
             to,
             message: key,
             label: labels::for_packet(&packet),
@@ -191,25 +191,34 @@ impl<'r> PbftSimContext<'r> {
                 message: key,
                 fault: MessageFault::Arrives { after_us },
             });
-            if is_lost && sent.is_some() {
+            if is_lost && send_event.is_some() {
                 let (label, reason) = (labels::for_packet(&packet), delivery.drop_reason);
-                self.recorder.trace(self.now, to, sent, || TraceEventKind::Dropped {
+                self.recorder.trace(self.now, to, send_event, || TraceEventKind::Dropped {
                     message: key,
                     label,
                     reason,
                 });
             }
         }
-        let mut arrive = |after_us: u64, packet| {
+        let mut schedule_arrival = |after_us: u64, packet| {
             let wait = Duration::from_micros(after_us.saturating_add(delay_us));
             self.schedule_after(
                 wait,
-                PbftSimEvent::Arrive(Box::new(InFlightPbftPacket { key, side, packet, sent })),
+                PbftSimEvent::Arrive(Box::new(InFlightPbftPacket {
+                    key,
+                    side,
+                    packet,
+                    send_event,
+                })),
             );
         };
-        delivery.arrivals.iter().skip(1).for_each(|after_us| arrive(after_us, packet.clone()));
+        delivery
+            .arrivals
+            .iter()
+            .skip(1)
+            .for_each(|after_us| schedule_arrival(after_us, packet.clone()));
         if let Some(after_us) = delivery.arrivals.iter().next() {
-            arrive(after_us, packet);
+            schedule_arrival(after_us, packet);
         }
     }
 }

@@ -22,8 +22,8 @@ const DEADLINE_TIMEOUTS: u32 = 16;
 pub(super) struct PbftConvergence {
     healed_at: Option<Time>,
     /// The last executed batch at the time when the last client got its result.
-    goal: Option<Sequence>,
-    is_over: bool,
+    catch_up_target: Option<Sequence>,
+    has_converged: bool,
 }
 
 impl PbftConvergence {
@@ -31,8 +31,8 @@ impl PbftConvergence {
         self.healed_at.is_some()
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.is_over
+    pub(super) fn has_converged(&self) -> bool {
+        self.has_converged
     }
 }
 
@@ -42,17 +42,18 @@ impl PbftCluster<'_> {
         if self.convergence.healed_at.is_none() {
             self.heal();
         }
-        let healed = *self.convergence.healed_at.get_or_insert(now);
+        let healed_at = *self.convergence.healed_at.get_or_insert(now);
         if self.clients.waiting().next().is_none() && self.operator.is_idle() {
-            let goal = *self.convergence.goal.get_or_insert(self.oracles.executed());
+            let target =
+                *self.convergence.catch_up_target.get_or_insert(self.oracles.last_executed());
             let has_caught_up =
-                |host: &PbftHost| host.pbft().is_some_and(|it| it.status().executed >= goal);
-            if self.honest().all(has_caught_up) {
-                self.convergence.is_over = true;
+                |host: &PbftHost| host.pbft().is_some_and(|it| it.status().executed >= target);
+            if self.honest_hosts().all(has_caught_up) {
+                self.convergence.has_converged = true;
                 return self.check_memory();
             }
         }
-        if now.since(healed) > DEADLINE_TIMEOUTS * options.timeout_max {
+        if now.since(healed_at) > DEADLINE_TIMEOUTS * options.timeout_max {
             self.ctx.check(Err(self.liveness_violation()));
         }
         self.ctx.schedule_after(options.timeout / 4, PbftSimEvent::CheckConvergence);
@@ -64,24 +65,25 @@ impl PbftCluster<'_> {
         ctx.network.heal();
         for host in &mut self.hosts {
             if host.is_honest {
-                host.set_clock(ctx, host::clock(ctx, host.number));
+                host.set_clock(ctx, host::scripted_clock(ctx, host.node_id));
             }
-            host.schedule(ctx, ctx.now, HostJob::Open);
+            host.schedule(ctx, ctx.now, HostJob::Start);
         }
         self.clients.on_healed(ctx);
     }
 
     /// Returns the honest members of the newest roster.
-    fn honest(&self) -> impl Iterator<Item = &PbftHost> {
+    fn honest_hosts(&self) -> impl Iterator<Item = &PbftHost> {
         let roster = &self.oracles.committee().roster;
-        let is_listed = |host: &PbftHost| roster.member(settings::id(host.number)).is_some();
+        let is_listed =
+            |host: &PbftHost| roster.member(settings::member_id(host.node_id)).is_some();
         self.hosts.iter().filter(move |host| host.is_honest && is_listed(host))
     }
 
     /// Checks memory bounds. This is slow, so it runs only after a flood and for one seed in eight.
     fn check_memory(&mut self) {
         if self.adversary.has_flooded() || self.ctx.script.seed.is_multiple_of(8) {
-            let members = self.honest().filter_map(|host| Some((host.number, host.pbft()?)));
+            let members = self.honest_hosts().filter_map(|host| Some((host.node_id, host.pbft()?)));
             let options = &self.ctx.options;
             let verdict = { members }.try_for_each(|(it, pbft)| memory::check(it, pbft, options));
             self.ctx.check(verdict);
@@ -92,13 +94,13 @@ impl PbftCluster<'_> {
         let describe = |host: &PbftHost| {
             let status = host.pbft().map(synod_pbft::Pbft::status).unwrap_or_default();
             let view_state = if status.is_active { "in" } else { "awaits" };
-            let (number, epoch, view) = (host.number, status.epoch, status.view);
+            let (node_id, epoch, view) = (host.node_id, status.epoch, status.view);
             format!(
-                "n{number} {view_state} e{epoch} v{view} at #{} of #{}",
+                "n{node_id} {view_state} e{epoch} v{view} at #{} of #{}",
                 status.executed, status.stable
             )
         };
-        let mut parts: Vec<String> = self.honest().map(describe).collect();
+        let mut parts: Vec<String> = self.honest_hosts().map(describe).collect();
         parts.extend(
             self.clients.waiting().map(|client| format!("c{} waits", client - FIRST_CLIENT)),
         );
@@ -109,7 +111,7 @@ impl PbftCluster<'_> {
         Violation {
             oracle: "liveness",
             message,
-            nodes: self.honest().map(|it| it.number).collect(),
+            nodes: self.honest_hosts().map(|it| it.node_id).collect(),
         }
     }
 }

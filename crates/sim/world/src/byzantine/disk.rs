@@ -10,7 +10,7 @@ use super::registers::SnapshotImage;
 #[derive(Clone, Debug, Default)]
 pub(super) struct JournalDisk {
     journal: Vec<(Ticket, JournalRecord)>,
-    durable: Ticket,
+    durable_ticket: Ticket,
     /// The two newest durable snapshots, oldest first.
     images: Vec<SnapshotImage>,
     /// No sync completes before this time.
@@ -20,24 +20,25 @@ pub(super) struct JournalDisk {
 impl JournalDisk {
     /// Appends a record. Returns whether its ticket directly follows the previous one.
     pub(super) fn append(&mut self, ticket: Ticket, record: JournalRecord) -> bool {
-        let is_next = ticket == self.last().next();
+        let is_next = ticket == self.last_ticket().next();
         self.journal.push((ticket, record));
         is_next
     }
 
-    pub(super) fn last(&self) -> Ticket {
+    pub(super) fn last_ticket(&self) -> Ticket {
         self.journal.last().map_or(Ticket::ZERO, |(ticket, _)| *ticket)
     }
 
     pub(super) fn is_synced(&self) -> bool {
-        self.last() <= self.durable
+        self.last_ticket() <= self.durable_ticket
     }
 
     /// Syncs the journal up to `ticket` and returns the newly durable records.
     pub(super) fn sync(&mut self, ticket: Ticket) -> &[(Ticket, JournalRecord)] {
-        let fresh = self.count_until(self.durable)..self.count_until(ticket);
-        self.durable = ticket;
-        &self.journal[fresh]
+        let newly_durable =
+            self.record_count_through(self.durable_ticket)..self.record_count_through(ticket);
+        self.durable_ticket = ticket;
+        &self.journal[newly_durable]
     }
 
     pub(super) fn discard_before(&mut self, before: Ticket) {
@@ -47,16 +48,16 @@ impl JournalDisk {
     /// Drops unsynced records according to `keep`. The survivors stay unsynced, so a second crash
     /// may lose them.
     pub(super) fn crash(&mut self, keep: CrashRetention, rng: &mut Xoshiro256) {
-        let durable = self.count_until(self.durable);
-        let unsynced = self.journal.len() - durable;
-        let kept = match keep {
-            CrashRetention::All => unsynced,
+        let durable_count = self.record_count_through(self.durable_ticket);
+        let unsynced_count = self.journal.len() - durable_count;
+        let surviving_count = match keep {
+            CrashRetention::All => unsynced_count,
             CrashRetention::Nothing => 0,
             CrashRetention::Prefix | CrashRetention::Subset => {
-                rng.below(unsynced as u64 + 1) as usize
+                rng.below(unsynced_count as u64 + 1) as usize
             }
         };
-        self.journal.truncate(durable + kept);
+        self.journal.truncate(durable_count + surviving_count);
     }
 
     /// Returns the journal after a round trip through the codec, as on startup.
@@ -85,7 +86,7 @@ impl JournalDisk {
         Some(rest[..rest.len().min(len as usize)].into())
     }
 
-    fn count_until(&self, last: Ticket) -> usize {
+    fn record_count_through(&self, last: Ticket) -> usize {
         self.journal.partition_point(|(ticket, _)| *ticket <= last)
     }
 }

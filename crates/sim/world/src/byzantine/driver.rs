@@ -41,7 +41,7 @@ impl HostDriver<'_, '_> {
                     PbftInput::SnapshotPersisted { sequence, is_durable: true }
                 });
             }
-            HostJob::Open => self.open(),
+            HostJob::Start => self.start_process(),
             HostJob::Step => self.step(),
             HostJob::Synced(ticket) => self.on_synced(ticket),
             HostJob::Timer => {
@@ -59,8 +59,10 @@ impl HostDriver<'_, '_> {
         }
         match packet {
             PbftPacket::Message(message) => {
-                self.host
-                    .deliver(self.ctx, PbftInput::Receive { from: settings::id(from), message });
+                self.host.deliver(
+                    self.ctx,
+                    PbftInput::Receive { from: settings::member_id(from), message },
+                );
             }
             PbftPacket::Request { request, epoch, is_unicast } => {
                 self.on_request(from, request, epoch, is_unicast);
@@ -91,7 +93,7 @@ impl HostDriver<'_, '_> {
         }
     }
 
-    fn open(&mut self) {
+    fn start_process(&mut self) {
         let host = &mut *self.host;
         if host.process.is_some() || host.is_retired {
             return;
@@ -100,7 +102,7 @@ impl HostDriver<'_, '_> {
         let state = newest.map(|image| image.read().expect("saved snapshots are valid"));
         let (ledger, registers) = state.unzip();
         let restored = PbftStartState {
-            id: settings::id(host.number),
+            id: settings::member_id(host.node_id),
             signer: Box::new(host.key),
             epochs: self.initial_epochs.clone(),
             snapshot: newest.map(|image| image.snapshot.clone()).zip(ledger),
@@ -110,8 +112,8 @@ impl HostDriver<'_, '_> {
         let pbft = Pbft::open(host.clock.local(self.ctx.now), self.ctx.options, restored);
         let status = pbft.status();
         host.process = Some(Box::new(PbftProcess::new(pbft, registers.unwrap_or_default())));
-        self.ctx.trace(host.number, || TraceEventKind::Fault { label: "crash ends".into() });
-        self.check_oracles(|oracles, number| oracles.on_started(number, &status));
+        self.ctx.trace(host.node_id, || TraceEventKind::Fault { label: "crash ends".into() });
+        self.check_oracles(|oracles, node_id| oracles.on_started(node_id, &status));
         self.step();
     }
 
@@ -135,7 +137,7 @@ impl HostDriver<'_, '_> {
         if !mem::replace(&mut process.has_timer, true) {
             self.host.schedule(self.ctx, self.host.clock.to_true_time(timeout), HostJob::Timer);
         }
-        self.check_oracles(|oracles, number| oracles.on_stepped(number, &status, wall));
+        self.check_oracles(|oracles, node_id| oracles.on_stepped(node_id, &status, wall));
         outputs.into_iter().for_each(|output| self.on_output(output));
         self.sync();
     }
@@ -144,15 +146,15 @@ impl HostDriver<'_, '_> {
         match output {
             PbftOutput::Event(event) => {
                 self.trace_state(|| labels::event(event));
-                self.check_oracles(|oracles, number| oracles.on_event(number, event));
+                self.check_oracles(|oracles, node_id| oracles.on_event(node_id, event));
             }
             PbftOutput::Execute(execution) => self.execute(&execution),
             PbftOutput::Compact { before } => self.host.disk.discard_before(before),
             PbftOutput::InstallSnapshot(snapshot) => self.install(&snapshot),
             PbftOutput::PersistSnapshot(_) => {
-                let image = self.process().received.clone().expect("a snapshot was read");
-                let done = self.host.disk_done_at(self.ctx);
-                self.host.schedule(self.ctx, done, HostJob::SnapshotSaved(Box::new(image)));
+                let image = self.process().received_snapshot.clone().expect("a snapshot was read");
+                let done_at = self.host.disk_done_at(self.ctx);
+                self.host.schedule(self.ctx, done_at, HostJob::SnapshotSaved(Box::new(image)));
             }
             PbftOutput::Append { ticket, record } => self.append_record(ticket, record),
             PbftOutput::ReadSnapshot { to, sequence, offset, len } => {
@@ -162,8 +164,8 @@ impl HostDriver<'_, '_> {
             // Clients retry regardless of the reason.
             PbftOutput::Rejected { .. } => {}
             PbftOutput::Send { to, message } => {
-                self.check_oracles(|oracles, number| oracles.on_sent(number, &message));
-                self.send(settings::number(to), PbftPacket::Message(message));
+                self.check_oracles(|oracles, node_id| oracles.on_sent(node_id, &message));
+                self.send(settings::node_id(to), PbftPacket::Message(message));
             }
             PbftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                 self.write_chunk(&snapshot, offset, &bytes);
@@ -172,7 +174,7 @@ impl HostDriver<'_, '_> {
     }
 
     fn append_record(&mut self, ticket: Ticket, record: JournalRecord) {
-        self.check_oracles(|oracles, number| oracles.on_appended(number, &record));
+        self.check_oracles(|oracles, node_id| oracles.on_appended(node_id, &record));
         if !self.host.disk.append(ticket, record) {
             self.fail("durability", "skipped a journal ticket");
         }
@@ -181,15 +183,15 @@ impl HostDriver<'_, '_> {
     fn sync(&mut self) {
         if !self.host.disk.is_synced() && !mem::replace(&mut self.process().is_syncing, true) {
             self.ctx.stats.syncs += 1;
-            let done = self.host.disk_done_at(self.ctx);
-            self.host.schedule(self.ctx, done, HostJob::Synced(self.host.disk.last()));
+            let done_at = self.host.disk_done_at(self.ctx);
+            self.host.schedule(self.ctx, done_at, HostJob::Synced(self.host.disk.last_ticket()));
         }
     }
 
     fn on_synced(&mut self, ticket: Ticket) {
-        let (number, is_honest) = (self.host.number, self.host.is_honest);
+        let (node_id, is_honest) = (self.host.node_id, self.host.is_honest);
         for (_, record) in self.host.disk.sync(ticket).iter().filter(|_| is_honest) {
-            self.oracles.on_durable(number, record);
+            self.oracles.on_durable(node_id, record);
         }
         self.process().is_syncing = false;
         self.host.deliver(self.ctx, PbftInput::Durable { ticket });
@@ -208,69 +210,70 @@ impl HostDriver<'_, '_> {
             );
         }
         let results = self.process().registers.execute(execution);
-        self.check_oracles(|oracles, number| oracles.on_executed(number, execution, &results));
+        self.check_oracles(|oracles, node_id| oracles.on_executed(node_id, execution, &results));
         let clients = execution.requests.iter().map(|(request, _)| keys::owner(request.client()));
         let replies = clients.zip(self.process().pbft.sign_replies(sequence, results));
-        let known = FIRST_CLIENT..FIRST_CLIENT + self.ctx.script.clients;
-        let replies = replies.filter(|(client, _)| known.contains(client)).collect();
-        let done = self.host.work_done_at(self.ctx);
-        self.host.schedule(self.ctx, done, HostJob::Executed(replies));
+        let honest_clients = FIRST_CLIENT..FIRST_CLIENT + self.ctx.script.clients;
+        let replies = replies.filter(|(client, _)| honest_clients.contains(client)).collect();
+        let done_at = self.host.work_done_at(self.ctx);
+        self.host.schedule(self.ctx, done_at, HostJob::Executed(replies));
         self.take_snapshot(execution);
     }
 
     fn take_snapshot(&mut self, execution: &BatchExecution) {
         let Some(ledger) = &execution.checkpoint else { return };
         let (after_bytes, padding) =
-            (self.ctx.script.tuning.snapshot_after_bytes, self.host.number as u8);
+            (self.ctx.script.tuning.snapshot_after_bytes, self.host.node_id as u8);
         let Some(image) = self.process().registers.take_snapshot(ledger, after_bytes, padding)
         else {
             return;
         };
-        self.check_oracles(|oracles, number| oracles.on_snapshot_taken(number, &image.snapshot));
-        let done = self.host.disk_done_at(self.ctx);
-        self.host.schedule(self.ctx, done, HostJob::SnapshotTaken(Box::new(image)));
+        self.check_oracles(|oracles, node_id| oracles.on_snapshot_taken(node_id, &image.snapshot));
+        let done_at = self.host.disk_done_at(self.ctx);
+        self.host.schedule(self.ctx, done_at, HostJob::SnapshotTaken(Box::new(image)));
     }
 
     fn save_snapshot(
         &mut self,
         image: SnapshotImage,
-        report: impl FnOnce(PbftSnapshot) -> PbftInput,
+        to_input: impl FnOnce(PbftSnapshot) -> PbftInput,
     ) {
-        self.check_oracles(|oracles, number| oracles.on_snapshot_saved(number, &image.snapshot));
-        self.host.deliver(self.ctx, report(image.snapshot.clone()));
+        self.check_oracles(|oracles, node_id| oracles.on_snapshot_saved(node_id, &image.snapshot));
+        self.host.deliver(self.ctx, to_input(image.snapshot.clone()));
         self.host.disk.save_image(image);
     }
 
     fn write_chunk(&mut self, snapshot: &PbftSnapshot, offset: u64, bytes: &Bytes) {
         let process = self.process();
-        process.receiving.truncate(offset as usize);
-        process.receiving.extend_from_slice(bytes);
-        if process.receiving.len() as u64 >= snapshot.len {
+        process.partial_snapshot.truncate(offset as usize);
+        process.partial_snapshot.extend_from_slice(bytes);
+        if process.partial_snapshot.len() as u64 >= snapshot.len {
             let sequence = snapshot.sequence;
-            process.received = SnapshotImage::new(sequence, mem::take(&mut process.receiving));
+            process.received_snapshot =
+                SnapshotImage::new(sequence, mem::take(&mut process.partial_snapshot));
             let read = |image: &SnapshotImage| Some((image.snapshot.digest, image.read()?.0));
-            let found = process.received.as_ref().and_then(read);
-            self.deliver_later(PbftInput::SnapshotRead { sequence, contents: found });
+            let contents = process.received_snapshot.as_ref().and_then(read);
+            self.deliver_later(PbftInput::SnapshotRead { sequence, contents });
         }
     }
 
     fn install(&mut self, snapshot: &PbftSnapshot) {
         self.trace_state(|| format!("installs #{}", snapshot.sequence));
         let process = self.process();
-        let state = process.received.take().and_then(|image| image.read());
+        let state = process.received_snapshot.take().and_then(|image| image.read());
         process.registers = state.expect("a valid snapshot was received").1;
-        self.check_oracles(|oracles, number| oracles.on_installed(number, snapshot));
+        self.check_oracles(|oracles, node_id| oracles.on_installed(node_id, snapshot));
     }
 
     /// Delivers an input after a simulated processing delay.
     fn deliver_later(&mut self, input: PbftInput) {
-        let done = self.host.work_done_at(self.ctx);
-        self.host.schedule(self.ctx, done, HostJob::Input(Box::new(input)));
+        let done_at = self.host.work_done_at(self.ctx);
+        self.host.schedule(self.ctx, done_at, HostJob::Input(Box::new(input)));
     }
 
     fn send(&mut self, to: NodeId, packet: PbftPacket) {
         if self.host.is_honest {
-            self.ctx.send(self.host.number, to, packet);
+            self.ctx.send(self.host.node_id, to, packet);
         } else {
             self.adversary.send(self.ctx, self.host, to, packet);
         }
@@ -282,16 +285,16 @@ impl HostDriver<'_, '_> {
         check: impl FnOnce(&mut PbftOracles, NodeId) -> Result<(), Violation>,
     ) {
         if self.host.is_honest {
-            self.ctx.check(check(self.oracles, self.host.number));
+            self.ctx.check(check(self.oracles, self.host.node_id));
         }
     }
 
     fn fail(&mut self, oracle: &'static str, message: &str) {
-        self.check_oracles(|_, number| violation(oracle, number, message));
+        self.check_oracles(|_, node_id| violation(oracle, node_id, message));
     }
 
     fn trace_state(&mut self, label: impl FnOnce() -> String) {
-        self.ctx.trace(self.host.number, || TraceEventKind::State { label: label() });
+        self.ctx.trace(self.host.node_id, || TraceEventKind::State { label: label() });
     }
 
     fn process(&mut self) -> &mut PbftProcess {

@@ -25,7 +25,7 @@ impl PbftCluster<'_> {
         }
         self.trace_fault(fault, "");
         if self.inject(fault_index, fault).is_none() {
-            self.ctx.stats.skipped += 1;
+            self.ctx.stats.skipped_faults += 1;
         }
     }
 
@@ -45,7 +45,7 @@ impl PbftCluster<'_> {
     /// Returns `None` if the fault does not apply.
     fn inject(&mut self, fault_index: usize, fault: &Fault) -> Option<()> {
         let now = self.ctx.now;
-        let until = |for_us: &u64| now + Duration::from_micros(*for_us);
+        let time_after = |for_us: &u64| now + Duration::from_micros(*for_us);
         match fault {
             Fault::ClockJump { member, by_us } => {
                 let index = self.host_index(*member, TwinSide::First)?;
@@ -57,11 +57,11 @@ impl PbftCluster<'_> {
                 let index = self.host_index(*member, TwinSide::First)?;
                 self.hosts[index].process.as_ref()?;
                 self.crash(index, *keep);
-                self.hosts[index].schedule(&mut self.ctx, until(down_us), HostJob::Open);
+                self.hosts[index].schedule(&mut self.ctx, time_after(down_us), HostJob::Start);
             }
             Fault::DiskStuck { member, for_us } => {
                 let index = self.host_index(*member, TwinSide::First)?;
-                self.hosts[index].disk.stuck_until = until(for_us);
+                self.hosts[index].disk.stuck_until = time_after(for_us);
             }
             Fault::FaultyClient { attack } => {
                 self.faulty_client.start_attack(&mut self.ctx, *attack);
@@ -73,15 +73,15 @@ impl PbftCluster<'_> {
                 self.adversary.start_lie(fault_index, *member, lie.clone());
             }
             Fault::Link { from, to, state, for_us } => {
-                self.ctx.network.set_link(*from, *to, *state, until(for_us));
+                self.ctx.network.set_link(*from, *to, *state, time_after(for_us));
             }
             Fault::Operator(action) => self.operator.enqueue(&mut self.ctx, action.clone()),
             Fault::Partition { groups, for_us } => {
-                self.ctx.network.partition(groups, until(for_us));
+                self.ctx.network.partition(groups, time_after(for_us));
             }
             Fault::Pause { member, for_us } => {
                 let index = self.host_index(*member, TwinSide::First)?;
-                self.hosts[index].paused_until = until(for_us);
+                self.hosts[index].paused_until = time_after(for_us);
             }
             _ => return None,
         }
@@ -90,8 +90,8 @@ impl PbftCluster<'_> {
 
     pub(super) fn crash(&mut self, index: usize, keep: CrashRetention) {
         let host = &mut self.hosts[index];
-        let (number, generation) = (u64::from(host.number), u64::from(host.generation));
-        host.disk.crash(keep, &mut self.ctx.rngs.rng(RngDomain::Crash, number, generation));
+        let (node_id, generation) = (u64::from(host.node_id), u64::from(host.generation));
+        host.disk.crash(keep, &mut self.ctx.rngs.rng(RngDomain::Crash, node_id, generation));
         host.process = None;
         host.generation += 1;
         self.ctx.stats.crashes += 1;
@@ -103,11 +103,12 @@ impl PbftCluster<'_> {
     }
 
     fn add_twin(&mut self, member: NodeId, period_us: u64, is_blank: bool) -> Option<()> {
-        let first =
-            self.host_index(member, TwinSide::First).filter(|_| !self.ctx.twins.has(member))?;
+        let first = self
+            .host_index(member, TwinSide::First)
+            .filter(|_| !self.ctx.twins.has_twin(member))?;
         let (key, disk) = (self.hosts[first].key, self.hosts[first].disk.clone());
         let twin = self.add_host(member);
-        (twin.copy, twin.key) = (TwinSide::Second, key);
+        (twin.side, twin.key) = (TwinSide::Second, key);
         if !is_blank {
             twin.disk = disk;
         }

@@ -21,7 +21,7 @@ pub(super) struct FaultyClient {
 impl FaultyClient {
     pub(super) fn start_attack(&mut self, ctx: &mut PbftSimContext<'_>, attack: ClientAttack) {
         if self.attacks.is_empty() {
-            ctx.schedule_at(ctx.now, PbftSimEvent::FaultyClient);
+            ctx.schedule_at(ctx.now, PbftSimEvent::FaultyClientTick);
         }
         if !self.attacks.contains(&attack) {
             self.attacks.push(attack);
@@ -33,7 +33,7 @@ impl FaultyClient {
         for attack in &self.attacks {
             self.run_attack(ctx, committee, *attack);
         }
-        ctx.schedule_after(ctx.options.timeout * 2 / 3, PbftSimEvent::FaultyClient);
+        ctx.schedule_after(ctx.options.timeout * 2 / 3, PbftSimEvent::FaultyClientTick);
     }
 
     fn run_attack(
@@ -44,7 +44,7 @@ impl FaultyClient {
     ) {
         let node = FIRST_CLIENT + ctx.script.clients;
         let (key, wall) = (FakeKey::new(node, 0), ctx.wall());
-        let forger = Impostor { own: FakeKey::new(node, 1), victim: key.public_key() };
+        let forger = Impostor { signing_key: FakeKey::new(node, 1), claimed_key: key.public_key() };
         let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(node), self.rounds);
         let sign = |signer: &dyn Signer, session, timestamp, value| {
             SignedRequest::sign(
@@ -58,14 +58,14 @@ impl FaultyClient {
         let lifetime = u64::try_from(ctx.options.request_lifetime.as_nanos()).unwrap_or(0);
         let random_time = (wall.as_nanos() + rng.below(lifetime + 1)).saturating_sub(lifetime / 2);
         let random_time = Time::from_nanos(random_time);
-        let chosen = rng.below(committee.roster.members().len() as u64) as usize;
-        for (index, to) in settings::numbers(&committee.roster).enumerate() {
+        let target_index = rng.below(committee.roster.members().len() as u64) as usize;
+        for (index, to) in settings::node_ids(&committee.roster).enumerate() {
             let request = match attack {
                 ClientAttack::FillerRequests => sign(&key, 1, wall, 0),
-                ClientAttack::Equivocate => sign(&key, 2, wall, u64::from(index < chosen)),
+                ClientAttack::Equivocate => sign(&key, 2, wall, u64::from(index < target_index)),
                 ClientAttack::Forge => sign(&forger, 3, wall, 0),
                 ClientAttack::FloodSessions => sign(&key, 10 + self.rounds, random_time, 0),
-                ClientAttack::SendToOneMember if index == chosen => sign(&key, 4, wall, 0),
+                ClientAttack::SendToOneMember if index == target_index => sign(&key, 4, wall, 0),
                 ClientAttack::SendToOneMember => continue,
             };
             let epoch = committee.epoch;

@@ -17,8 +17,8 @@ use crate::keyed_rng::{RngDomain, exponential};
 pub(super) struct PbftHost {
     /// The index in the cluster's `hosts`.
     pub(super) index: usize,
-    pub(super) number: NodeId,
-    pub(super) copy: TwinSide,
+    pub(super) node_id: NodeId,
+    pub(super) side: TwinSide,
     pub(super) is_honest: bool,
     pub(super) key: FakeKey,
     pub(super) clock: SimClock,
@@ -30,7 +30,7 @@ pub(super) struct PbftHost {
     pub(super) is_retired: bool,
     pub(super) paused_until: Time,
     /// The number of disk and state machine jobs so far. Keys each job's RNG.
-    jobs: u64,
+    job_count: u64,
 }
 
 /// A member's in-memory state, which a crash loses.
@@ -43,30 +43,30 @@ pub(super) struct PbftProcess {
     pub(super) is_executing: bool,
     pub(super) has_timer: bool,
     /// The partial contents of an incoming snapshot.
-    pub(super) receiving: Vec<u8>,
-    pub(super) received: Option<SnapshotImage>,
+    pub(super) partial_snapshot: Vec<u8>,
+    pub(super) received_snapshot: Option<SnapshotImage>,
 }
 
 impl PbftHost {
     pub(super) fn new(
         ctx: &PbftSimContext<'_>,
         index: usize,
-        number: NodeId,
+        node_id: NodeId,
         is_honest: bool,
     ) -> Self {
         Self {
             index,
-            number,
-            copy: TwinSide::First,
+            node_id,
+            side: TwinSide::First,
             is_honest,
-            key: FakeKey::new(number, 0),
-            clock: clock(ctx, number),
+            key: FakeKey::new(node_id, 0),
+            clock: scripted_clock(ctx, node_id),
             disk: JournalDisk::default(),
             generation: 0,
             process: None,
             is_retired: false,
             paused_until: Time::ZERO,
-            jobs: 0,
+            job_count: 0,
         }
     }
 
@@ -106,9 +106,9 @@ impl PbftHost {
 
     /// Returns the completion time of a state machine job that starts now.
     pub(super) fn work_done_at(&mut self, ctx: &PbftSimContext<'_>) -> Time {
-        self.jobs += 1;
+        self.job_count += 1;
         let params = &ctx.script.disk;
-        let mut rng = ctx.rngs.rng(RngDomain::Work, u64::from(self.number), self.jobs);
+        let mut rng = ctx.rngs.rng(RngDomain::JobLatency, u64::from(self.node_id), self.job_count);
         let is_healed = ctx.now > crate::world::time_from_us(ctx.script.duration_us);
         let slowdown = if !is_healed && rng.chance(params.slow_ppm) { 100 } else { 1 };
         let us = exponential(&mut rng, params.sync_mean_us).saturating_mul(slowdown);
@@ -117,8 +117,8 @@ impl PbftHost {
 }
 
 /// Returns a member's clock as configured by the script.
-pub(super) fn clock(ctx: &PbftSimContext<'_>, number: NodeId) -> SimClock {
-    let (params, index) = (&ctx.script.clock, number as usize - 1);
+pub(super) fn scripted_clock(ctx: &PbftSimContext<'_>, node_id: NodeId) -> SimClock {
+    let (params, index) = (&ctx.script.clock, node_id as usize - 1);
     let rate = params.rate_ppm.get(index).copied().unwrap_or(0);
     SimClock::new(rate, params.offset_us.get(index).copied().unwrap_or(0))
 }
@@ -133,8 +133,8 @@ impl PbftProcess {
             is_syncing: false,
             is_executing: false,
             has_timer: false,
-            receiving: Vec::new(),
-            received: None,
+            partial_snapshot: Vec::new(),
+            received_snapshot: None,
         }
     }
 }

@@ -15,8 +15,8 @@ pub(super) struct FakeVerifier;
 /// Signs with its own key while claiming the victim's public key.
 #[derive(Debug)]
 pub(super) struct Impostor {
-    pub(super) own: FakeKey,
-    pub(super) victim: PublicKey,
+    pub(super) signing_key: FakeKey,
+    pub(super) claimed_key: PublicKey,
 }
 
 impl FakeKey {
@@ -70,10 +70,10 @@ impl Verifier for Impostor {
 
 impl Signer for Impostor {
     fn public_key(&self) -> PublicKey {
-        self.victim
+        self.claimed_key
     }
 
     fn sign(&self, hash: &Hash) -> Signature {
-        self.own.sign(hash)
+        self.signing_key.sign(hash)
     }
 }

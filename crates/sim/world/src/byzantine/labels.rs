@@ -10,7 +10,7 @@ use super::registers::RegisterCommand;
 pub(super) fn for_packet(packet: &PbftPacket) -> String {
     match packet {
         PbftPacket::Handover(handover) => format!("end of e{}", handover.certificate.vote.epoch),
-        PbftPacket::Message(sent) => message(sent),
+        PbftPacket::Message(pbft_message) => message(pbft_message),
         PbftPacket::Reply(reply) => {
             format!("#{} {}", reply.root.vote.sequence, result(&reply.result))
         }
@@ -26,9 +26,10 @@ fn message(message: &PbftMessage) -> String {
         PbftMessage::Checkpoint(signed) => format!("checkpoint #{}", signed.vote.sequence),
         PbftMessage::Chunk { sequence, offset, .. } => format!("chunk #{sequence}+{offset}"),
         PbftMessage::Commit(signed) => format!("commit {}", vote(&signed.vote)),
-        PbftMessage::Decisions(all) => {
-            let first = all.first().map_or(String::new(), |first| vote(&first.certificate.vote));
-            format!("{} decided {first}", all.len())
+        PbftMessage::Decisions(decisions) => {
+            let first =
+                decisions.first().map_or(String::new(), |first| vote(&first.certificate.vote));
+            format!("{} decided {first}", decisions.len())
         }
         PbftMessage::Evidence(evidence) => format!("evidence n{}", evidence.first.voter.get()),
         PbftMessage::Handover(handover) => format!("end of e{}", handover.certificate.vote.epoch),
@@ -91,19 +92,20 @@ pub(super) fn event(event: PbftEvent) -> String {
 
 /// Returns the packet's contribution to the run's hash.
 pub(super) fn fingerprint(packet: &PbftPacket) -> u64 {
-    let head = |digest: Hash| u64::from_le_bytes(std::array::from_fn(|at| digest.0[at]));
+    let digest_prefix =
+        |digest: Hash| u64::from_le_bytes(std::array::from_fn(|index| digest.0[index]));
     match packet {
         PbftPacket::Message(
             PbftMessage::Checkpoint(signed)
             | PbftMessage::Commit(signed)
             | PbftMessage::Prepare { signed, .. }
             | PbftMessage::PrePrepare { signed, .. },
-        ) => head(signed.vote.digest),
+        ) => digest_prefix(signed.vote.digest),
         PbftPacket::Message(PbftMessage::Status(status)) => {
             status.view.get() << 20 ^ status.executed.get()
         }
-        PbftPacket::Reply(reply) => head(reply.root.vote.digest),
-        PbftPacket::Request { request, .. } => head(request.digest()),
+        PbftPacket::Reply(reply) => digest_prefix(reply.root.vote.digest),
+        PbftPacket::Request { request, .. } => digest_prefix(request.digest()),
         PbftPacket::Handover(_) | PbftPacket::Message(_) => 0,
     }
 }

@@ -16,111 +16,128 @@ use super::twins::TwinSide;
 
 #[derive(Default)]
 pub(super) struct RosterOperator {
-    waiting: VecDeque<OperatorAction>,
+    queued_actions: VecDeque<OperatorAction>,
     change: Option<PendingRosterChange>,
 }
 
 struct PendingRosterChange {
     action: OperatorAction,
-    before: Committee,
-    roster: Roster,
+    old_committee: Committee,
+    new_roster: Roster,
     endorsements: BTreeMap<NodeId, SignedRequest>,
 }
 
 impl RosterOperator {
     pub(super) fn enqueue(&mut self, ctx: &mut PbftSimContext<'_>, action: OperatorAction) {
         if self.is_idle() {
-            ctx.schedule_at(ctx.now, PbftSimEvent::Operator);
+            ctx.schedule_at(ctx.now, PbftSimEvent::OperatorTick);
         }
-        self.waiting.push_back(action);
+        self.queued_actions.push_back(action);
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.change.is_none()
+        self.queued_actions.is_empty() && self.change.is_none()
     }
 }
 
 impl PbftCluster<'_> {
-    pub(super) fn on_operator(&mut self) {
+    pub(super) fn on_operator_tick(&mut self) {
         let change = self.operator.change.take().or_else(|| {
-            let action = self.operator.waiting.pop_front()?;
-            self.plan(action)
+            let action = self.operator.queued_actions.pop_front()?;
+            self.plan_roster_change(action)
         });
         match change {
-            Some(change) if self.is_handed_over(&change) => self.complete(&change),
+            Some(change) if self.is_handed_over(&change) => self.complete_roster_change(&change),
             Some(mut change) => {
                 self.endorse(&mut change);
                 self.operator.change = Some(change);
             }
-            None => self.ctx.stats.skipped += 1,
+            None => self.ctx.stats.skipped_faults += 1,
         }
         if !self.operator.is_idle() {
-            self.ctx.schedule_after(self.ctx.options.timeout / 2, PbftSimEvent::Operator);
+            self.ctx.schedule_after(self.ctx.options.timeout / 2, PbftSimEvent::OperatorTick);
         }
     }
 
     /// Returns `None` if the action yields an invalid roster, or one with more than f liars.
-    fn plan(&mut self, action: OperatorAction) -> Option<PendingRosterChange> {
-        let before = self.oracles.committee().clone();
-        let mut members = before.roster.members().to_vec();
-        let added = self.hosts.iter().map(|host| host.number).max()? + 1;
-        let index_of =
-            |number| before.roster.members().iter().position(|it| it.id == settings::id(number));
+    fn plan_roster_change(&mut self, action: OperatorAction) -> Option<PendingRosterChange> {
+        let old_committee = self.oracles.committee().clone();
+        let mut members = old_committee.roster.members().to_vec();
+        let new_node_id = self.hosts.iter().map(|host| host.node_id).max()? + 1;
+        let index_of = |node_id| {
+            old_committee
+                .roster
+                .members()
+                .iter()
+                .position(|it| it.id == settings::member_id(node_id))
+        };
         match action {
-            OperatorAction::Add => members.push(settings::member(added, FakeKey::new(added, 0))),
+            OperatorAction::Add => {
+                members.push(settings::roster_member(new_node_id, FakeKey::new(new_node_id, 0)))
+            }
             OperatorAction::Rekey { member } => {
-                let key = FakeKey::new(member, before.epoch.next().get() as u32);
-                members[index_of(member)?] = settings::member(member, key);
+                let key = FakeKey::new(member, old_committee.epoch.next().get() as u32);
+                members[index_of(member)?] = settings::roster_member(member, key);
             }
             OperatorAction::Remove { member } => drop(members.remove(index_of(member)?)),
             _ => return None,
         }
-        let is_liar = |member: &&RosterMember| self.adversary.controls(settings::number(member.id));
-        let liars = members.iter().filter(is_liar).count();
-        let (cluster, clients) = (before.roster.cluster().into(), before.roster.clients().to_vec());
-        let roster =
-            Roster::new(cluster, members, clients).ok().filter(|it| liars <= it.max_faulty())?;
+        let is_byzantine =
+            |member: &&RosterMember| self.adversary.controls(settings::node_id(member.id));
+        let byzantine_count = members.iter().filter(is_byzantine).count();
+        let (cluster, clients) =
+            (old_committee.roster.cluster().into(), old_committee.roster.clients().to_vec());
+        let new_roster = Roster::new(cluster, members, clients)
+            .ok()
+            .filter(|it| byzantine_count <= it.max_faulty())?;
         if action == OperatorAction::Add {
-            self.add_host(added);
+            self.add_host(new_node_id);
         }
-        Some(PendingRosterChange { action, before, roster, endorsements: BTreeMap::new() })
+        Some(PendingRosterChange {
+            action,
+            old_committee,
+            new_roster,
+            endorsements: BTreeMap::new(),
+        })
     }
 
     fn endorse(&mut self, change: &mut PendingRosterChange) {
         let (wall, lifetime) = (self.ctx.wall(), self.ctx.options.request_lifetime);
         change.endorsements.retain(|_, request| wall.since(request.timestamp()) < lifetime / 2);
-        for number in settings::numbers(&change.before.roster) {
-            let Some(index) = self.host_index(number, TwinSide::First) else { continue };
+        for node_id in settings::node_ids(&change.old_committee.roster) {
+            let Some(index) = self.host_index(node_id, TwinSide::First) else { continue };
             let host = &mut self.hosts[index];
-            let request = change.endorsements.entry(number).or_insert_with(|| {
-                let (epoch, roster) = (change.before.epoch, change.roster.clone());
+            let request = change.endorsements.entry(node_id).or_insert_with(|| {
+                let (epoch, roster) = (change.old_committee.epoch, change.new_roster.clone());
                 let operation = PbftOperation::Endorse { epoch, roster };
-                SignedRequest::sign(&host.key, change.before.cluster, 1, wall, operation)
+                SignedRequest::sign(&host.key, change.old_committee.cluster, 1, wall, operation)
             });
             host.deliver(&mut self.ctx, PbftInput::Submit(request.clone()));
         }
     }
 
     fn is_handed_over(&self, change: &PendingRosterChange) -> bool {
-        let next = change.before.epoch.next();
-        settings::numbers(&change.roster).any(|number| self.oracles.durable_epoch(number) >= next)
+        let next = change.old_committee.epoch.next();
+        settings::node_ids(&change.new_roster)
+            .any(|node_id| self.oracles.durable_epoch(node_id) >= next)
     }
 
-    fn complete(&mut self, change: &PendingRosterChange) {
+    fn complete_roster_change(&mut self, change: &PendingRosterChange) {
         let (OperatorAction::Rekey { member } | OperatorAction::Remove { member }) = change.action
         else {
             return;
         };
-        let listed = change.roster.member(settings::id(member));
-        let label = if listed.is_some() { "crash for a new key" } else { "crash (permanent)" };
+        let roster_entry = change.new_roster.member(settings::member_id(member));
+        let label =
+            if roster_entry.is_some() { "crash for a new key" } else { "crash (permanent)" };
         self.ctx.trace(member, || TraceEventKind::Fault { label: label.into() });
-        for copy in [TwinSide::First, TwinSide::Second] {
-            let Some(index) = self.host_index(member, copy) else { continue };
-            if let Some(listed) = listed {
+        for side in [TwinSide::First, TwinSide::Second] {
+            let Some(index) = self.host_index(member, side) else { continue };
+            if let Some(roster_entry) = roster_entry {
                 self.crash(index, CrashRetention::All);
-                self.hosts[index].key = FakeKey::from_public(listed.key);
+                self.hosts[index].key = FakeKey::from_public(roster_entry.key);
                 let now = self.ctx.now;
-                self.hosts[index].schedule(&mut self.ctx, now, HostJob::Open);
+                self.hosts[index].schedule(&mut self.ctx, now, HostJob::Start);
             } else if self.hosts[index].is_honest {
                 self.retire(index);
             }

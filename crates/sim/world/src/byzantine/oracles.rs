@@ -34,13 +34,13 @@ type OracleResult = Result<(), Violation>;
 
 pub(super) struct PbftOracles {
     options: PbftOptions,
-    liars: BTreeSet<NodeId>,
+    byzantine_members: BTreeSet<NodeId>,
     /// Every epoch that an honest member has started.
     epochs: EpochChain,
     history: ExecutionHistory,
     /// `None` with more than f liars, so that the run continues until a visible guarantee breaks.
     lemmas: Option<Lemmas>,
-    voters: BTreeMap<NodeId, VoteChecker>,
+    vote_checkers: BTreeMap<NodeId, VoteChecker>,
 }
 
 /// Returns a violation whose text is the node's name followed by `message`.
@@ -52,15 +52,15 @@ pub(super) fn violation(oracle: &'static str, node: NodeId, message: &str) -> Or
 
 impl PbftOracles {
     pub(super) fn new(script: &Script, options: PbftOptions, initial_epochs: &EpochChain) -> Self {
-        let liars = script.byzantine_members();
+        let byzantine_members = script.byzantine_members();
         Self {
             options,
             epochs: initial_epochs.clone(),
             history: ExecutionHistory::new(initial_epochs.first().cluster, options.clock_skew_max),
-            lemmas: (liars.len() <= initial_epochs.first().roster.max_faulty())
+            lemmas: (byzantine_members.len() <= initial_epochs.first().roster.max_faulty())
                 .then(Lemmas::default),
-            voters: BTreeMap::new(),
-            liars,
+            vote_checkers: BTreeMap::new(),
+            byzantine_members,
         }
     }
 
@@ -70,18 +70,18 @@ impl PbftOracles {
     }
 
     /// Returns the last batch executed by an honest member.
-    pub(super) fn executed(&self) -> Sequence {
-        self.history.last()
+    pub(super) fn last_executed(&self) -> Sequence {
+        self.history.last_sequence()
     }
 
     /// Returns the epoch in which an honest member would restart.
     pub(super) fn durable_epoch(&self, member: NodeId) -> Epoch {
-        self.voters.get(&member).map_or(Epoch::ZERO, VoteChecker::durable_epoch)
+        self.vote_checkers.get(&member).map_or(Epoch::ZERO, VoteChecker::durable_epoch)
     }
 
     pub(super) fn on_started(&mut self, member: NodeId, status: &PbftStatus) -> OracleResult {
         self.history.set_last_executed(member, status.executed);
-        self.voter(member).on_started(status)
+        self.vote_checker(member).on_started(status)
     }
 
     pub(super) fn on_stepped(
@@ -91,7 +91,7 @@ impl PbftOracles {
         wall: Time,
     ) -> OracleResult {
         self.history.on_clock(wall);
-        self.voter(member).on_stepped(status)
+        self.vote_checker(member).on_stepped(status)
     }
 
     pub(super) fn on_appended(&mut self, member: NodeId, record: &JournalRecord) -> OracleResult {
@@ -99,15 +99,16 @@ impl PbftOracles {
             self.epochs.extend(&FakeVerifier, handover);
         }
         let Some(lemmas) = &mut self.lemmas else { return Ok(()) };
-        lemmas.on_appended(member, record, &self.epochs, &self.liars)
+        lemmas.on_appended(member, record, &self.epochs, &self.byzantine_members)
     }
 
     pub(super) fn on_durable(&mut self, member: NodeId, record: &JournalRecord) {
-        self.voter(member).on_durable(record);
+        self.vote_checker(member).on_durable(record);
     }
 
     pub(super) fn on_sent(&mut self, member: NodeId, message: &PbftMessage) -> OracleResult {
-        let (Some(vote), Some(lemmas)) = (self.voter(member).on_sent(message)?, &mut self.lemmas)
+        let (Some(vote), Some(lemmas)) =
+            (self.vote_checker(member).on_sent(message)?, &mut self.lemmas)
         else {
             return Ok(());
         };
@@ -136,7 +137,7 @@ impl PbftOracles {
         member: NodeId,
         snapshot: &PbftSnapshot,
     ) -> OracleResult {
-        self.voter(member).on_snapshot_saved(snapshot.sequence);
+        self.vote_checker(member).on_snapshot_saved(snapshot.sequence);
         self.history.check_state(member, snapshot)
     }
 
@@ -166,15 +167,17 @@ impl PbftOracles {
         agreed.dissenters.iter().try_for_each(|accused| self.check_accused(client, *accused))
     }
 
-    fn check_accused(&self, by: NodeId, accused: MemberId) -> OracleResult {
-        let accused = settings::number(accused);
-        if self.liars.contains(&accused) {
+    fn check_accused(&self, accuser: NodeId, accused: MemberId) -> OracleResult {
+        let accused = settings::node_id(accused);
+        if self.byzantine_members.contains(&accused) {
             return Ok(());
         }
-        violation("framed", by, &format!("reports honest member n{accused} as faulty"))
+        violation("framed", accuser, &format!("reports honest member n{accused} as faulty"))
     }
 
-    fn voter(&mut self, member: NodeId) -> &mut VoteChecker {
-        self.voters.entry(member).or_insert_with(|| VoteChecker::new(member, self.options.window))
+    fn vote_checker(&mut self, member: NodeId) -> &mut VoteChecker {
+        self.vote_checkers
+            .entry(member)
+            .or_insert_with(|| VoteChecker::new(member, self.options.window))
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn client_count(script: &Script) -> usize {
 /// Builds the first roster, with the member count clamped to the range that PBFT supports.
 pub(super) fn initial_roster(script: &Script) -> Roster {
     let count = (script.members as usize).clamp(Roster::MEMBERS_MIN, Roster::MEMBERS_MAX);
-    let members = (1..).take(count).map(|number| member(number, FakeKey::new(number, 0)));
+    let members = (1..).take(count).map(|node_id| roster_member(node_id, FakeKey::new(node_id, 0)));
     let client = |node: NodeId| RosterClient {
         name: format!("c{}", node - FIRST_CLIENT),
         key: FakeKey::new(node, 0).public_key(),
@@ -49,10 +49,10 @@ pub(super) fn initial_roster(script: &Script) -> Roster {
 }
 
 /// Builds a roster entry. Names sort numerically, so n1 is the first primary.
-pub(super) fn member(number: NodeId, key: FakeKey) -> RosterMember {
+pub(super) fn roster_member(node_id: NodeId, key: FakeKey) -> RosterMember {
     RosterMember {
-        id: id(number),
-        name: format!("n{number:02}"),
+        id: member_id(node_id),
+        name: format!("n{node_id:02}"),
         key: key.public_key(),
         peer_address: String::new(),
         client_address: String::new(),
@@ -60,15 +60,15 @@ pub(super) fn member(number: NodeId, key: FakeKey) -> RosterMember {
     }
 }
 
-pub(super) fn id(number: NodeId) -> MemberId {
-    MemberId::new(u64::from(number))
+pub(super) fn member_id(node_id: NodeId) -> MemberId {
+    MemberId::new(u64::from(node_id))
 }
 
 /// Returns zero for an out-of-range id forged by a liar.
-pub(super) fn number(id: MemberId) -> NodeId {
+pub(super) fn node_id(id: MemberId) -> NodeId {
     NodeId::try_from(id.get()).unwrap_or(0)
 }
 
-pub(super) fn numbers(roster: &Roster) -> impl Iterator<Item = NodeId> {
-    roster.members().iter().map(|member| number(member.id))
+pub(super) fn node_ids(roster: &Roster) -> impl Iterator<Item = NodeId> {
+    roster.members().iter().map(|member| node_id(member.id))
 }

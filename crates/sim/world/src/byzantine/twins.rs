@@ -27,7 +27,7 @@ impl Twins {
         Self { rngs, members: Vec::new(), period_us: 1 }
     }
 
-    pub(super) fn has(&self, member: NodeId) -> bool {
+    pub(super) fn has_twin(&self, member: NodeId) -> bool {
         self.members.contains(&member)
     }
 
@@ -45,20 +45,20 @@ impl Twins {
     pub(super) fn route(
         &self,
         now: Time,
-        (from, copy): (NodeId, TwinSide),
+        (from, sender_side): (NodeId, TwinSide),
         to: NodeId,
     ) -> Option<TwinSide> {
-        match (self.has(from), self.has(to)) {
+        match (self.has_twin(from), self.has_twin(to)) {
             (false, false) => Some(TwinSide::First),
             (false, true) => Some(self.side(now, from)),
-            (true, false) => (self.side(now, to) == copy).then_some(TwinSide::First),
-            (true, true) => Some(copy),
+            (true, false) => (self.side(now, to) == sender_side).then_some(TwinSide::First),
+            (true, true) => Some(sender_side),
         }
     }
 
     fn side(&self, now: Time, node: NodeId) -> TwinSide {
         let period = now.as_nanos() / 1_000 / self.period_us;
-        let is_first = self.rngs.number(RngDomain::Side, u64::from(node), period) & 1 == 0;
+        let is_first = self.rngs.number(RngDomain::TwinSide, u64::from(node), period) & 1 == 0;
         if is_first { TwinSide::First } else { TwinSide::Second }
     }
 }

@@ -63,7 +63,7 @@ fn crash_follows_retention() {
         sectors.resize(64, false);
         sectors
     };
-    let crashed = |keep, seed| {
+    let sectors_after_crash = |keep, seed| {
         let mut drive = drive(&params);
         drive.submit(job(2, vec![write(0, 7, 64 * 512), DiskOp::Sync { file: FILE }]), None);
         assert!(matches!(
@@ -73,14 +73,16 @@ fn crash_follows_retention() {
         drive.crash(keep, &mut Xoshiro256::new(seed));
         sectors(&drive)
     };
-    assert_eq!(crashed(CrashRetention::All, 1), [true; 64]);
-    assert_eq!(crashed(CrashRetention::Nothing, 1), [false; 64]);
+    assert_eq!(sectors_after_crash(CrashRetention::All, 1), [true; 64]);
+    assert_eq!(sectors_after_crash(CrashRetention::Nothing, 1), [false; 64]);
     for seed in 0..20 {
-        let prefix = crashed(CrashRetention::Prefix, seed);
+        let prefix = sectors_after_crash(CrashRetention::Prefix, seed);
         assert!(prefix.is_sorted_by(|before, after| before >= after), "{prefix:?}");
     }
-    let is_mixed =
-        |seed| !crashed(CrashRetention::Subset, seed).is_sorted_by(|before, after| before >= after);
+    let is_mixed = |seed| {
+        !sectors_after_crash(CrashRetention::Subset, seed)
+            .is_sorted_by(|before, after| before >= after)
+    };
     assert!((0..20).any(is_mixed));
 }
 
@@ -167,18 +169,30 @@ fn full_disk_allows_only_overwrites() {
 }
 
 #[test]
-fn disk_fills_after_spared_operations() {
+fn disk_fills_after_allowed_ops() {
     let params = params();
-    for spared in 0..3 {
+    for allowed_ops in 0..3 {
         let mut drive = drive(&params);
-        drive.fill(ctx_at(9000, &params).now, spared);
-        let grows = |end| write(0, 1, end);
-        drive.submit(job(2, vec![grows(10), grows(5), grows(20), grows(30), grows(40)]), None);
+        drive.fill(ctx_at(9000, &params).now, allowed_ops);
+        let write_up_to = |end| write(0, 1, end);
+        drive.submit(
+            job(
+                2,
+                vec![
+                    write_up_to(10),
+                    write_up_to(5),
+                    write_up_to(20),
+                    write_up_to(30),
+                    write_up_to(40),
+                ],
+            ),
+            None,
+        );
         assert!(matches!(
             drive.advance(ctx_at(200, &params), DiskLane::Log),
             LaneProgress::Failed { .. }
         ));
-        let written = [0, 10, 20][spared as usize];
+        let written = [0, 10, 20][allowed_ops as usize];
         assert_eq!(drive.model.len(FILE), Some(written));
     }
 }
@@ -191,9 +205,12 @@ fn failed_sync_pages_stay_until_evicted() {
         let mut drive = drive(&params);
         drive.fail_next_sync(SyncFailureMode::Kept, 77);
         drive.submit(job(2, vec![write(0, 1, 4096), DiskOp::Sync { file: FILE }]), None);
-        let at = |us| DriveContext { rngs: KeyedRngs::new(seed), ..ctx_at(us, &params) };
-        drive.advance(at(200), DiskLane::Log);
-        assert!(matches!(drive.advance(at(300), DiskLane::Log), LaneProgress::Failed { .. }));
+        let seeded_ctx_at = |us| DriveContext { rngs: KeyedRngs::new(seed), ..ctx_at(us, &params) };
+        drive.advance(seeded_ctx_at(200), DiskLane::Log);
+        assert!(matches!(
+            drive.advance(seeded_ctx_at(300), DiskLane::Log),
+            LaneProgress::Failed { .. }
+        ));
         let sectors = |drive: &SimDrive| {
             let content = drive.model.content(FILE).expect("file exists");
             content.chunks(512).filter(|sector| sector[0] == 1).count()

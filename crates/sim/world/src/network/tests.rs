@@ -91,7 +91,7 @@ fn partition_separates_members_but_not_clients() {
     let mut network = network(params(), &[]);
     network.partition(&[vec![1, 2], vec![3]], us(50));
     let mut reaches =
-        |from, to, at| !network.send(us(at), from, to, false).arrivals.first.eq(&[0; 3]);
+        |from, to, at| !network.send(us(at), from, to, false).arrivals.inline.eq(&[0; 3]);
     assert!(reaches(1, 2, 0) && reaches(4, 5, 0));
     assert!(!reaches(1, 3, 0) && !reaches(3, 4, 0) && !reaches(5, 2, 49));
     assert!(reaches(1, 3, 50));

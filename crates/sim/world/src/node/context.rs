@@ -89,7 +89,7 @@ pub(crate) struct InFlightPacket<G: SimNode> {
     pub(crate) to: NodeId,
     pub(crate) number: u64,
     pub(crate) packet: Packet<G>,
-    pub(crate) sent: Option<EventId>,
+    pub(crate) send_event: Option<EventId>,
 }
 
 pub(crate) struct SimContext<'r, G: SimNode> {
@@ -100,7 +100,7 @@ pub(crate) struct SimContext<'r, G: SimNode> {
     /// The script's disk parameters. Healing clears their faults.
     pub(crate) disk: DiskParams,
     /// The members that clients may contact.
-    pub(crate) addresses: Vec<u32>,
+    pub(crate) client_endpoints: Vec<u32>,
     pub(crate) packets: Slab<InFlightPacket<G>>,
     pub(crate) recorder: RunRecorder,
     pub(crate) stats: RunStats,
@@ -148,7 +148,7 @@ impl<'r, G: SimNode> SimContext<'r, G> {
                 clients,
             ),
             disk: script.disk.clone(),
-            addresses: Vec::new(),
+            client_endpoints: Vec::new(),
             packets: Slab::new(),
             recorder: RunRecorder::new(is_tracing),
             stats: RunStats::default(),
@@ -184,7 +184,7 @@ impl<'r, G: SimNode> SimContext<'r, G> {
     }
 
     /// Pops the next event and advances time to it.
-    pub(crate) fn next(&mut self) -> Option<SimEvent> {
+    pub(crate) fn next_event(&mut self) -> Option<SimEvent> {
         let (at, event) = self.queue.pop()?;
         debug_assert!(at >= self.now, "time went backward");
         self.now = at;
@@ -192,7 +192,7 @@ impl<'r, G: SimNode> SimContext<'r, G> {
         Some(event)
     }
 
-    pub(crate) fn queued(&self) -> usize {
+    pub(crate) fn queue_len(&self) -> usize {
         self.queue.len()
     }
 
@@ -222,15 +222,19 @@ impl<'r, G: SimNode> SimContext<'r, G> {
             self.decode_corrupted(to, &packet, delivery.number);
         }
         let is_damaged = self.damage(message, &mut packet);
-        let mut sent = None;
+        let mut send_event = None;
         if self.recorder.is_tracing() {
             let label = G::label(&packet) + if is_damaged { ", damaged" } else { "" };
-            let copy = label.clone();
-            sent = self.trace(from, cause, || TraceEventKind::Sent { to, message, label });
+            let drop_label = label.clone();
+            send_event = self.trace(from, cause, || TraceEventKind::Sent { to, message, label });
             let after_us: Vec<u64> = delivery.arrivals.iter().collect();
             if after_us.is_empty() {
                 let reason = delivery.drop_reason;
-                self.trace(to, sent, || TraceEventKind::Dropped { message, label: copy, reason });
+                self.trace(to, send_event, || TraceEventKind::Dropped {
+                    message,
+                    label: drop_label,
+                    reason,
+                });
             }
             let fault = ScriptedMessageFault { message, fault: MessageFault::Arrives { after_us } };
             self.recorder.recorded_mut().expect("tracing is enabled").message_faults.push(fault);
@@ -240,7 +244,8 @@ impl<'r, G: SimNode> SimContext<'r, G> {
         while let Some(after) = arrivals.next() {
             let packet = if arrivals.peek().is_some() { packet.clone() } else { packet.take() };
             let packet = packet.expect("only the last arrival takes the packet");
-            let in_flight = InFlightPacket { from, to, number: delivery.number, packet, sent };
+            let in_flight =
+                InFlightPacket { from, to, number: delivery.number, packet, send_event };
             let packet = self.packets.insert(in_flight);
             self.schedule_after_us(after, SimEvent::Arrive { packet });
         }
@@ -249,12 +254,12 @@ impl<'r, G: SimNode> SimContext<'r, G> {
     /// Damages the packet if the network selects it. Returns whether it did.
     fn damage(&self, key: MessageKey, packet: &mut Packet<G>) -> bool {
         let Packet::Message(message) = packet else { return false };
-        self.network.damage(key).is_some_and(|mut rng| G::damage_chunk(message, &mut rng))
+        self.network.chunk_damage_rng(key).is_some_and(|mut rng| G::damage_chunk(message, &mut rng))
     }
 
     fn decode_corrupted(&mut self, to: NodeId, packet: &Packet<G>, number: u64) {
         let Packet::Message(message) = packet else { return };
-        self.stats.garbled += 1;
+        self.stats.corrupt_messages += 1;
         let mut rng = Xoshiro256::new(G::fingerprint(packet) ^ number);
         if let Err(caught) = panics::catch(|| G::decode_corrupted(message, &mut rng)) {
             self.fail(

@@ -27,7 +27,7 @@ pub(crate) enum RequestPlan {
     KeepAlive(LeaseId),
     Propose(Rc<Command>),
     Read(RangeRequest, bool),
-    ReadRecords { pick: RecordSelector, bytes_max: usize, is_linearizable: bool },
+    ReadRecords { selector: RecordSelector, bytes_max: usize, is_linearizable: bool },
     Watch,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct PlanContext<'a> {
     /// The store's id of the call's lease.
     pub(crate) lease: Option<LeaseId>,
     /// The create revision of the lock that the client holds, as far as it knows.
-    pub(crate) lock: Option<Revision>,
+    pub(crate) lock_revision: Option<Revision>,
 }
 
 /// Builds the request for a call, or returns the reason why the call is impossible.
@@ -47,14 +47,15 @@ pub(crate) fn plan(
     context: &PlanContext<'_>,
 ) -> Result<RequestPlan, &'static str> {
     let no_lease = "the client has no such lease";
-    let known = context.knowledge.streams().cursors_for(call);
+    let cursors = context.knowledge.streams().cursors_for(call);
     Ok(match *call {
-        StoreCall::Append { stream, serial, count, expect, has_dedup_key: is_once } => {
-            let record = |nth| build_record(stream, (serial, nth), context.client, is_once);
+        StoreCall::Append { stream, serial, count, expect, has_dedup_key } => {
+            let record =
+                |index| build_record(stream, (serial, index), context.client, has_dedup_key);
             txn(Txn::new(vec![Op::Append(Append {
                 keyspace: KEYSPACE,
                 stream: key_name(stream).as_str().into(),
-                expect: expected(expect, (stream, serial), known),
+                expect: append_condition(expect, (stream, serial), cursors),
                 records: (0..count).map(record).collect(),
             })]))
         }
@@ -77,10 +78,10 @@ pub(crate) fn plan(
             }
             propose(Command::Compact { keyspace: KEYSPACE, revision })
         }
-        StoreCall::Delete { key } => txn(Txn::new(vec![delete(key), count(key)])),
+        StoreCall::Delete { key } => txn(Txn::new(vec![delete(key), read_revision(key)])),
         StoreCall::DeleteSpan { span } => {
             let delete = Op::Delete(DeleteRange::new(KEYSPACE, key_range(span)));
-            txn(Txn::new(vec![delete, count(span.start)]))
+            txn(Txn::new(vec![delete, read_revision(span.start)]))
         }
         StoreCall::Get { key, linearizable } => RequestPlan::Read(
             RangeRequest::new(KEYSPACE, KeyRange::key(&*key_name(key))),
@@ -95,7 +96,7 @@ pub(crate) fn plan(
             let whole = RangeRequest::new(KEYSPACE, key_range(span));
             RequestPlan::Read(RangeRequest { revision, limit, ..whole }, linearizable)
         }
-        StoreCall::LeaseRevokeIf { id, key, holder, serial } => break_lease(
+        StoreCall::LeaseRevokeIf { id, key, holder, serial } => revoke_lease_if(
             LeaseId::new(id.into()),
             FIRST_LOCK_KEY + key,
             &encode_value(serial, holder),
@@ -129,28 +130,28 @@ pub(crate) fn plan(
                 KeyCheck::ModRevision(CompareOp::Less, context.knowledge.newest_revision().next());
             let compares = vec![Compare { keyspace: KEYSPACE, range: key_range(span), check }];
             let then = vec![Op::Put(put(key, serial, context.client))];
-            txn(Txn { compares, then, otherwise: vec![count(key)] })
+            txn(Txn { compares, then, otherwise: vec![read_revision(key)] })
         }
         StoreCall::ReadStreamBackward { stream, bytes_max, linearizable } => {
-            let pick = match known.backward_from {
+            let selector = match cursors.backward_from {
                 Position::ZERO => RecordSelector::Last(key_name(stream).as_str().into()),
-                back => RecordSelector::BackwardFrom(back),
+                position => RecordSelector::BackwardFrom(position),
             };
-            read_records(pick, bytes_max, linearizable)
+            read_records(selector, bytes_max, linearizable)
         }
         StoreCall::ReadAllStreams { bytes_max, linearizable } => {
-            read_records(RecordSelector::After(known.read_position), bytes_max, linearizable)
+            read_records(RecordSelector::After(cursors.read_position), bytes_max, linearizable)
         }
         StoreCall::ReadStream { stream, bytes_max, linearizable } => {
             let stream = key_name(stream).as_str().into();
             read_records(
-                RecordSelector::Stream { stream, after: known.forward_after },
+                RecordSelector::Stream { stream, after: cursors.forward_after },
                 bytes_max,
                 linearizable,
             )
         }
         StoreCall::Unlock { key } => {
-            let token = context.lock.ok_or("the client does not hold the lock")?;
+            let token = context.lock_revision.ok_or("the client does not hold the lock")?;
             let key = FIRST_LOCK_KEY + key;
             let held = KeyCheck::CreateRevision(CompareOp::Equal, token);
             conditional(key, held, delete(key))
@@ -164,31 +165,31 @@ pub(crate) fn key_range(span: KeySpan) -> KeyRange {
 }
 
 /// Revokes the lease if the key is its only one and has this value.
-fn break_lease(id: LeaseId, key: Key, value: &[u8]) -> RequestPlan {
+fn revoke_lease_if(id: LeaseId, key: Key, value: &[u8]) -> RequestPlan {
     let name = key_name(key);
     let check = KeyCheck::Value(CompareOp::Equal, value.into());
     let compares = vec![Compare { keyspace: KEYSPACE, range: KeyRange::key(&*name), check }];
     propose(Command::LeaseRevokeIf { id, keys: vec![(KEYSPACE, name.as_str().into())], compares })
 }
 
-fn expected(
+fn append_condition(
     expect: ExpectedStreamState,
     (stream, serial): (Key, Serial),
-    known: StreamCursors,
+    cursors: StreamCursors,
 ) -> AppendCondition {
     match expect {
         ExpectedStreamState::Anything => AppendCondition::Any,
         ExpectedStreamState::New => AppendCondition::New,
         ExpectedStreamState::NoUnreadOfSameKind => AppendCondition::Unmatched {
             query: same_kind_query(stream, serial),
-            after: known.read_position,
+            after: cursors.read_position,
         },
-        ExpectedStreamState::Revision => AppendCondition::Revision(known.revision),
+        ExpectedStreamState::Revision => AppendCondition::Revision(cursors.revision),
     }
 }
 
-fn read_records(pick: RecordSelector, bytes_max: u32, is_linearizable: bool) -> RequestPlan {
-    RequestPlan::ReadRecords { pick, bytes_max: bytes_max as usize, is_linearizable }
+fn read_records(selector: RecordSelector, bytes_max: u32, is_linearizable: bool) -> RequestPlan {
+    RequestPlan::ReadRecords { selector, bytes_max: bytes_max as usize, is_linearizable }
 }
 
 fn propose(command: Command) -> RequestPlan {
@@ -202,9 +203,9 @@ fn txn(txn: Txn) -> RequestPlan {
 /// Builds a transaction that runs `then` if the key passes `check`, and otherwise reads the key.
 fn conditional(key: Key, check: KeyCheck, then: Op) -> RequestPlan {
     let range = KeyRange::key(&*key_name(key));
-    let found = Op::Range(RangeRequest::new(KEYSPACE, range.clone()));
+    let read_key = Op::Range(RangeRequest::new(KEYSPACE, range.clone()));
     let compare = Compare { keyspace: KEYSPACE, range, check };
-    txn(Txn { compares: vec![compare], then: vec![then], otherwise: vec![found] })
+    txn(Txn { compares: vec![compare], then: vec![then], otherwise: vec![read_key] })
 }
 
 fn put(key: Key, serial: Serial, client: ClientId) -> Put {
@@ -216,7 +217,7 @@ fn delete(key: Key) -> Op {
 }
 
 /// Reads only the revision.
-fn count(key: Key) -> Op {
+fn read_revision(key: Key) -> Op {
     let range = KeyRange::key(&*key_name(key));
     Op::Range(RangeRequest { count_only: true, ..RangeRequest::new(KEYSPACE, range) })
 }

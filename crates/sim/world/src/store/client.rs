@@ -58,8 +58,8 @@ impl InFlightCall {
     /// none, unless the append expects them to be new, which would reject the retry.
     pub(crate) fn needs_session(&self) -> bool {
         let is_idempotent = match self.call {
-            StoreCall::Append { has_dedup_key: is_once, expect, .. } => {
-                is_once && expect != ExpectedStreamState::New
+            StoreCall::Append { has_dedup_key, expect, .. } => {
+                has_dedup_key && expect != ExpectedStreamState::New
             }
             _ => false,
         };

@@ -18,7 +18,7 @@ use crate::node::context::{SimContext, SimEvent};
 use crate::node::{Packet, SimClients};
 
 /// The first timer id of watches. Lower ids belong to calls.
-pub(crate) const WATCH_TIMER: u64 = 1 << 62;
+pub(crate) const FIRST_WATCH_TIMER: u64 = 1 << 62;
 
 /// The cap on the exponentially growing timeout.
 const TIMEOUT_MAX_US: u64 = 4_000_000;
@@ -62,7 +62,7 @@ impl SimClients<StoreNode> for StoreClients {
                 | StoreCall::Lock { lease, .. } => state.leases.get(lease).copied(),
                 _ => None,
             },
-            lock: match call {
+            lock_revision: match call {
                 StoreCall::Unlock { key } => state.locks.get(key).copied(),
                 _ => None,
             },
@@ -88,7 +88,7 @@ impl SimClients<StoreNode> for StoreClients {
             (Ok(RequestPlan::Watch), StoreCall::Watch { credit, span }) => {
                 self.start_watch(ctx, client, *credit, *span);
             }
-            (Ok(_), _) => self.attempt(ctx, client),
+            (Ok(_), _) => self.send_attempt(ctx, client),
         }
     }
 
@@ -116,7 +116,7 @@ impl SimClients<StoreNode> for StoreClients {
     }
 
     fn on_timer(&mut self, ctx: &mut StoreSimContext<'_>, client: NodeId, timer: u64) {
-        if timer >= WATCH_TIMER {
+        if timer >= FIRST_WATCH_TIMER {
             return self.on_watch_timer(ctx, client, timer);
         }
         let state = self.client(client);
@@ -129,7 +129,7 @@ impl SimClients<StoreNode> for StoreClients {
             state.leader = 0;
         }
         if call.retries || call.phase == CallPhase::Backoff && ctx.now < call.deadline {
-            return self.attempt(ctx, client);
+            return self.send_attempt(ctx, client);
         }
         let outcome = if call.unresolved_attempts == 0 {
             CallOutcome::Failed("no member served it in time")
@@ -147,7 +147,7 @@ impl SimClients<StoreNode> for StoreClients {
         // A store starts at revision 1, which has no events. A span's watcher gets no batches for
         // revisions that change only other keys.
         let is_caught_up = |watch: &super::watch::SimWatch| {
-            watch.from > newest || newest.get() <= 1 || watch.span.is_some()
+            watch.next_revision > newest || newest.get() <= 1 || watch.span.is_some()
         };
         self.clients.iter().all(|client| {
             client.in_flight.is_none() && client.watch.as_ref().is_none_or(is_caught_up)
@@ -164,7 +164,7 @@ impl SimClients<StoreNode> for StoreClients {
             if let Some(call) = &state.in_flight {
                 waiting += &format!("; c{client} waits for {}", super::labels::call(&call.call));
             } else if let Some(watch) = &state.watch {
-                waiting += &format!("; c{client} watches from {}", watch.from);
+                waiting += &format!("; c{client} watches from {}", watch.next_revision);
             }
         }
         waiting
@@ -177,7 +177,7 @@ impl StoreClients {
     }
 
     /// Sends the current call, or first opens the session that it needs.
-    fn attempt(&mut self, ctx: &mut StoreSimContext<'_>, client: NodeId) {
+    fn send_attempt(&mut self, ctx: &mut StoreSimContext<'_>, client: NodeId) {
         let timeout_us = self.timeout_us;
         // Half of the clients write to the known leader, and the others to any member.
         let prefers_leader =
@@ -217,12 +217,12 @@ impl StoreClients {
                 let request = Box::new(request.clone());
                 (false, SimRequestBody::Read { request, is_linearizable: *is_linearizable })
             }
-            RequestPlan::ReadRecords { pick, bytes_max, is_linearizable } => {
-                let (pick, bytes_max) = (pick.clone(), *bytes_max);
+            RequestPlan::ReadRecords { selector, bytes_max, is_linearizable } => {
+                let (selector, bytes_max) = (selector.clone(), *bytes_max);
                 (
                     false,
                     SimRequestBody::ReadRecords {
-                        pick,
+                        selector,
                         bytes_max,
                         is_linearizable: *is_linearizable,
                     },
@@ -235,7 +235,7 @@ impl StoreClients {
         }
         let leader = state.leader;
         let to =
-            if to_leader && leader != 0 { leader } else { any_member(ctx, client, request_id) };
+            if to_leader && leader != 0 { leader } else { random_member(ctx, client, request_id) };
         if to_leader {
             self.client(client).leader = to;
         }
@@ -258,7 +258,7 @@ impl StoreClients {
             {
                 state.session = Some(session);
                 state.sequence = 0;
-                return self.attempt(ctx, client);
+                return self.send_attempt(ctx, client);
             }
             return self.schedule_retry(ctx, client, from, result.err().as_ref());
         }
@@ -283,7 +283,7 @@ impl StoreClients {
                     return self.finish_call(ctx, client, &CallOutcome::Unknown);
                 }
                 call.unresolved_attempts = 0;
-                self.attempt(ctx, client);
+                self.send_attempt(ctx, client);
             }
             Error::Rejected(synod_keyspace::Error::ResponseEvicted { .. }) => {
                 self.finish_call(ctx, client, &CallOutcome::Unknown);
@@ -325,7 +325,7 @@ impl StoreClients {
         state.last_request_id += 1;
         let timer = state.last_request_id;
         call.request_id = timer;
-        let us = match error {
+        let delay_us = match error {
             Some(Error::NotLeader { leader: Some(leader) }) if leader.get() != u64::from(from) => {
                 state.leader = u32::try_from(leader.get()).unwrap_or(0);
                 REDIRECT_DELAY_US
@@ -337,8 +337,8 @@ impl StoreClients {
             }
         };
         let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(client), timer);
-        let us = us + rng.below(us);
-        ctx.schedule_after_us(us, SimEvent::ClientTimer { client, timer });
+        let delay_us = delay_us + rng.below(delay_us);
+        ctx.schedule_after_us(delay_us, SimEvent::ClientTimer { client, timer });
     }
 
     pub(crate) fn finish_call(
@@ -352,8 +352,8 @@ impl StoreClients {
         state.record_outcome(&call.call, outcome);
         ctx.stats.calls += 1;
         match outcome {
-            CallOutcome::Unknown => ctx.stats.unknown += 1,
-            CallOutcome::Failed(_) => ctx.stats.failed += 1,
+            CallOutcome::Unknown => ctx.stats.unknown_calls += 1,
+            CallOutcome::Failed(_) => ctx.stats.failed_calls += 1,
             _ => {}
         }
         ctx.recorder.mix(u64::from(client) << 32 ^ call.op.0);
@@ -372,18 +372,20 @@ pub(crate) fn attempt_timeout_us(first_us: u64, attempts: u32) -> u64 {
 }
 
 /// Picks a random member that is not permanently lost.
-pub(crate) fn any_member(ctx: &StoreSimContext<'_>, client: NodeId, request_id: u64) -> u32 {
+pub(crate) fn random_member(ctx: &StoreSimContext<'_>, client: NodeId, request_id: u64) -> u32 {
     let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(client) << 8 | 1, request_id);
     let mut pick = |members: &[u32]| {
         let index = rng.below(members.len().max(1) as u64);
         members.get(usize::try_from(index).expect("index fits in usize")).copied()
     };
     if ctx.script.tuning.clients_prefer_own_zone {
-        let is_near = |member: &u32| ctx.network.zone(*member) == ctx.network.zone(client);
-        let near: Vec<u32> = ctx.addresses.iter().copied().filter(is_near).collect();
-        if let Some(member) = pick(&near) {
+        let is_in_client_zone =
+            |member: &u32| ctx.network.zone(*member) == ctx.network.zone(client);
+        let local_members: Vec<u32> =
+            ctx.client_endpoints.iter().copied().filter(is_in_client_zone).collect();
+        if let Some(member) = pick(&local_members) {
             return member;
         }
     }
-    pick(&ctx.addresses).unwrap_or(1)
+    pick(&ctx.client_endpoints).unwrap_or(1)
 }

@@ -40,14 +40,18 @@ pub(crate) fn fingerprint(packet: &Packet<StoreNode>) -> u64 {
             }
         },
         Packet::Response(response) => match &response.body {
-            SimResponseBody::Alive { sent } => mix(6, [response.request_id, *sent, 0]),
+            SimResponseBody::Alive { sent_batches: sent } => {
+                mix(6, [response.request_id, *sent, 0])
+            }
             SimResponseBody::Result(result) => {
                 mix(7, [response.request_id, u64::from(result.is_ok()), 0])
             }
-            SimResponseBody::Batch { nth, events, revision } => {
-                mix(8, [response.request_id ^ nth << 32, events.len() as u64, revision.get()])
+            SimResponseBody::Batch { batch_index: sequence, events, revision } => {
+                mix(8, [response.request_id ^ sequence << 32, events.len() as u64, revision.get()])
             }
-            SimResponseBody::Ended { nth, .. } => mix(9, [response.request_id, *nth, 0]),
+            SimResponseBody::Ended { batch_index: sequence, .. } => {
+                mix(9, [response.request_id, *sequence, 0])
+            }
             SimResponseBody::WatchNotFound => mix(10, [response.request_id, 0, 0]),
         },
         Packet::Message(message) => {
@@ -123,7 +127,7 @@ pub(crate) fn label(packet: &Packet<StoreNode>) -> String {
                     synod_keyspace::KeyRange::From(_) => format!("{kind} all"),
                 }
             }
-            SimRequestBody::ReadRecords { pick, .. } => match pick {
+            SimRequestBody::ReadRecords { selector, .. } => match selector {
                 RecordSelector::After(after) => format!("records after {after}"),
                 RecordSelector::BackwardFrom(from) => format!("records back from {from}"),
                 RecordSelector::Stream { stream, after } => {
@@ -166,9 +170,9 @@ pub fn message_label(message: &RaftMessage) -> String {
         }
         MessageBody::AppendResponse { outcome, .. } => match outcome {
             AppendOutcome::Matched { last } => format!("matched {last} t{term}"),
-            AppendOutcome::Mismatch { prev, hint, has_lost_entries: is_damaged } => {
-                let damaged = if *is_damaged { ", damaged" } else { "" };
-                format!("mismatch at {prev}, try {hint}{damaged} t{term}")
+            AppendOutcome::Mismatch { prev, hint, has_lost_entries } => {
+                let suffix = if *has_lost_entries { ", damaged" } else { "" };
+                format!("mismatch at {prev}, try {hint}{suffix} t{term}")
             }
         },
         MessageBody::Committed { last } => format!("committed {last} t{term}"),
@@ -252,8 +256,8 @@ fn txn_label(txn: &Txn) -> String {
 pub(crate) fn call(call: &StoreCall) -> String {
     let read_verb = |linearizable: bool| if linearizable { "get" } else { "stale get" };
     match call {
-        StoreCall::Append { stream, serial, count, expect, has_dedup_key: is_once } => {
-            let once = if *is_once { " once" } else { "" };
+        StoreCall::Append { stream, serial, count, expect, has_dedup_key } => {
+            let once = if *has_dedup_key { " once" } else { "" };
             let condition = match expect {
                 ExpectedStreamState::Anything => "",
                 ExpectedStreamState::New => " if new",

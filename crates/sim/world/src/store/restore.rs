@@ -74,40 +74,34 @@ fn parse_backup(bytes: Vec<u8>) -> Result<Backup, String> {
 
 fn start_successor(
     mut backup: Backup,
-    uncertain: Option<u64>,
+    uncertain_entries: Option<u64>,
     script: &Script,
 ) -> Result<Successor, String> {
-    let last = backup.position();
+    let last_entry = backup.position();
     let revisions: BTreeMap<String, Revision> =
         backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision)).collect();
     backup.skip_revisions(REVISIONS_SKIPPED);
     let (replica, _) = bootstrap(backup, script)?;
     let keyspaces = replica.keyspaces();
     let name = keyspaces.names().find(|(id, _)| *id == KEYSPACE);
-    let inherited = name.map_or(Revision::ZERO, |(_, name)| revisions[name]);
+    let inherited_revision = name.map_or(Revision::ZERO, |(_, name)| revisions[name]);
     let found = keyspaces.range(&RangeRequest::new(KEYSPACE, KeyRange::all())).ok();
     let revision = found.as_ref().map_or(Revision::ZERO, |found| found.revision);
     let reads =
         found.iter().flat_map(|found| &found.kvs).filter_map(|kv| decode_read(kv)).collect();
-    Ok(Successor {
-        last_entry: last,
-        uncertain_entries: uncertain,
-        inherited_revision: inherited,
-        revision,
-        reads,
-    })
+    Ok(Successor { last_entry, uncertain_entries, inherited_revision, revision, reads })
 }
 
 fn bootstrap(backup: Backup, script: &Script) -> Result<(Replica, ModelDisk), String> {
     let member = MemberId::new(1);
     let identity = StoreIdentity { cluster: ClusterId::new(script.seed | 1 << 63), member };
-    let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
+    let bootstrap_config = BootstrapConfig { identity, membership: Membership::new([member]) };
     let (options, mut disk) = (options(script), ModelDisk::new());
-    for ops in backup.into_restore_ops(&options, fresh.clone()) {
+    for ops in backup.into_restore_ops(&options, bootstrap_config.clone()) {
         ops.map_err(|error| error.to_string())?.iter().for_each(|op| disk.execute(op));
     }
     let now = Time::ZERO + Duration::from_secs(1);
-    let opened = Replica::open(now, options, fresh, script.seed, &ModelDirectory(&disk));
+    let opened = Replica::open(now, options, bootstrap_config, script.seed, &ModelDirectory(&disk));
     let (replica, _) = opened.map_err(|error| error.to_string())?;
     Ok((replica, disk))
 }

@@ -10,7 +10,7 @@ use synod_record::{CallOutcome, KeySpan, NodeId, Observation, StoreCall};
 use synod_replica::{Error, MachineResponse};
 
 use super::StoreNode;
-use super::clients::{StoreClients, WATCH_TIMER, any_member, attempt_timeout_us};
+use super::clients::{FIRST_WATCH_TIMER, StoreClients, attempt_timeout_us, random_member};
 use super::wire::{SimRequest, SimRequestBody, SimResponseBody};
 use crate::network::FIRST_CLIENT;
 use crate::node::Packet;
@@ -26,10 +26,10 @@ pub(crate) struct SimWatch {
     /// `None` for all keys.
     pub(crate) span: Option<KeySpan>,
     /// The next expected revision; zero until a watch that starts "now" is open.
-    pub(crate) from: Revision,
+    pub(crate) next_revision: Revision,
     pub(crate) is_open: bool,
     /// The index of the next expected item.
-    next: u64,
+    next_batch_index: u64,
     /// Items that arrived out of order.
     reorder_buffer: BTreeMap<u64, WatchStreamItem>,
     pub(crate) is_ping_pending: bool,
@@ -54,9 +54,9 @@ impl SimWatch {
             member: 0,
             credit: credit.max(1),
             span: None,
-            from,
+            next_revision: from,
             is_open: false,
-            next: 0,
+            next_batch_index: 0,
             reorder_buffer: BTreeMap::new(),
             is_ping_pending: false,
             consumed_at_ping: 0,
@@ -70,7 +70,7 @@ impl SimWatch {
         self.request_id = request_id;
         self.member = member;
         self.is_open = false;
-        self.next = 0;
+        self.next_batch_index = 0;
         self.reorder_buffer.clear();
         self.is_ping_pending = false;
         self.consumed_at_ping = 0;
@@ -78,22 +78,22 @@ impl SimWatch {
     }
 
     /// Buffers an item, which may be out of order or a duplicate.
-    pub(crate) fn on_item(&mut self, nth: u64, item: WatchStreamItem) {
-        if nth >= self.next {
-            self.reorder_buffer.entry(nth).or_insert(item);
+    pub(crate) fn on_item(&mut self, batch_index: u64, item: WatchStreamItem) {
+        if batch_index >= self.next_batch_index {
+            self.reorder_buffer.entry(batch_index).or_insert(item);
         }
     }
 
     /// Returns the next item in order, if it has arrived.
-    pub(crate) fn next(&mut self) -> Option<WatchStreamItem> {
-        let item = self.reorder_buffer.remove(&self.next)?;
-        self.next += 1;
+    pub(crate) fn pop_next(&mut self) -> Option<WatchStreamItem> {
+        let item = self.reorder_buffer.remove(&self.next_batch_index)?;
+        self.next_batch_index += 1;
         Some(item)
     }
 
     /// Returns the number of items consumed.
     pub(crate) fn consumed(&self) -> u64 {
-        self.next
+        self.next_batch_index
     }
 }
 
@@ -108,7 +108,7 @@ impl StoreClients {
     ) {
         let timeout_us = self.timeout_us;
         let state = self.client(client);
-        let timer = state.watch.as_ref().map_or(WATCH_TIMER, |watch| watch.timer) + 1;
+        let timer = state.watch.as_ref().map_or(FIRST_WATCH_TIMER, |watch| watch.timer) + 1;
         let newest = state.knowledge.newest_revision();
         let from = if newest == Revision::ZERO { newest } else { newest.next() };
         let mut watch = SimWatch::new(credit, from);
@@ -116,18 +116,18 @@ impl StoreClients {
         watch.timer = timer;
         state.watch = Some(watch);
         ctx.schedule_after_us(timeout_us, SimEvent::ClientTimer { client, timer });
-        self.resume(ctx, client);
+        self.resume_watch(ctx, client);
     }
 
     /// Requests the rest of the stream from a random member.
-    fn resume(&mut self, ctx: &mut SimContext<'_, StoreNode>, client: NodeId) {
+    fn resume_watch(&mut self, ctx: &mut SimContext<'_, StoreNode>, client: NodeId) {
         let state = self.client(client);
         state.last_request_id += 1;
         let request_id = state.last_request_id;
-        let member = any_member(ctx, client, request_id);
+        let member = random_member(ctx, client, request_id);
         let watch = self.client(client).watch.as_mut().expect("client has a watch");
         watch.restart(request_id, member);
-        let (from, credit, span) = (watch.from, watch.credit, watch.span);
+        let (from, credit, span) = (watch.next_revision, watch.credit, watch.span);
         let client_id = client - FIRST_CLIENT;
         ctx.observe(&if from == Revision::ZERO {
             Observation::WatchNow { client: client_id }
@@ -150,21 +150,21 @@ impl StoreClients {
             return;
         }
         match body {
-            SimResponseBody::Alive { sent } => {
+            SimResponseBody::Alive { sent_batches } => {
                 watch.is_ping_pending = false;
                 watch.attempts = 0;
                 // Resume if a batch is missing and there was no progress since the last ping.
                 let (consumed_before, consumed) = (watch.consumed_at_ping, watch.consumed());
                 watch.consumed_at_ping = consumed;
-                if watch.is_open && sent > consumed && consumed_before == consumed {
-                    self.resume(ctx, client);
+                if watch.is_open && sent_batches > consumed && consumed_before == consumed {
+                    self.resume_watch(ctx, client);
                 }
             }
             SimResponseBody::Result(result) => match *result {
                 Ok(MachineResponse::WatchOpened { start }) => {
                     watch.is_open = true;
-                    if watch.from == Revision::ZERO {
-                        watch.from = start;
+                    if watch.next_revision == Revision::ZERO {
+                        watch.next_revision = start;
                         let client = client - FIRST_CLIENT;
                         ctx.observe(&Observation::WatchOpened { client, start });
                     }
@@ -174,17 +174,17 @@ impl StoreClients {
                 Ok(_) => {}
                 Err(error) => self.on_watch_error(ctx, client, &error),
             },
-            SimResponseBody::Batch { nth, events, revision } => {
-                watch.on_item(nth, WatchStreamItem::Batch(events, revision));
+            SimResponseBody::Batch { batch_index, events, revision } => {
+                watch.on_item(batch_index, WatchStreamItem::Batch(events, revision));
                 self.consume_items(ctx, client);
             }
-            SimResponseBody::Ended { nth, error } => {
-                watch.on_item(nth, WatchStreamItem::End(error));
+            SimResponseBody::Ended { batch_index, error } => {
+                watch.on_item(batch_index, WatchStreamItem::End(error));
                 self.consume_items(ctx, client);
             }
             SimResponseBody::WatchNotFound => {
                 if watch.is_open {
-                    self.resume(ctx, client);
+                    self.resume_watch(ctx, client);
                 }
             }
         }
@@ -196,25 +196,26 @@ impl StoreClients {
             if !watch.is_open {
                 return;
             }
-            match watch.next() {
+            match watch.pop_next() {
                 None => return,
                 Some(WatchStreamItem::End(error)) => {
                     return self.on_watch_error(ctx, client, &error);
                 }
                 Some(WatchStreamItem::Batch(events, revision)) => {
-                    watch.from = watch.from.max(revision.next());
+                    watch.next_revision = watch.next_revision.max(revision.next());
                     let (request_id, member) = (watch.request_id, watch.member);
                     let consumed = watch.consumed();
                     // Return credit after each half window. The next ping replaces a lost credit
                     // message.
-                    let is_due = consumed.is_multiple_of(u64::from(watch.credit.div_ceil(2)));
+                    let is_credit_due =
+                        consumed.is_multiple_of(u64::from(watch.credit.div_ceil(2)));
                     let client_id = client - FIRST_CLIENT;
                     ctx.observe(&Observation::WatchBatch {
                         client: client_id,
                         events: &events,
                         revision,
                     });
-                    if is_due {
+                    if is_credit_due {
                         let body = SimRequestBody::Credit { consumed, is_ping: false };
                         ctx.send(
                             client,
@@ -237,10 +238,10 @@ impl StoreClients {
         let watch = self.client(client).watch.as_mut().expect("client has a watch");
         if let Error::Rejected(synod_keyspace::Error::Compacted { compacted, .. }) = error {
             let compacted = *compacted;
-            watch.from = watch.from.max(compacted);
+            watch.next_revision = watch.next_revision.max(compacted);
             let client = client - FIRST_CLIENT;
             ctx.observe(&Observation::WatchCompacted { client, compacted });
-            return self.resume(ctx, client + FIRST_CLIENT);
+            return self.resume_watch(ctx, client + FIRST_CLIENT);
         }
         // Resume on the next timer, because resuming now could busy-loop.
         watch.is_open = false;
@@ -261,7 +262,7 @@ impl StoreClients {
         let wait_us = attempt_timeout_us(timeout_us / 2 + 1, watch.attempts);
         ctx.schedule_after_us(wait_us, SimEvent::ClientTimer { client, timer });
         if !watch.is_open || watch.is_ping_pending {
-            return self.resume(ctx, client);
+            return self.resume_watch(ctx, client);
         }
         watch.is_ping_pending = true;
         let (request_id, member, consumed) = (watch.request_id, watch.member, watch.consumed());
@@ -296,17 +297,17 @@ mod tests {
     fn reorders_and_deduplicates_items() {
         let mut watch = SimWatch::new(2, Revision::new(1));
         let mut out = Vec::new();
-        for nth in [1, 0, 0, 3, 1, 2] {
-            watch.on_item(nth, batch(10 + nth));
-            while let Some(WatchStreamItem::Batch(_, revision)) = watch.next() {
+        for batch_index in [1, 0, 0, 3, 1, 2] {
+            watch.on_item(batch_index, batch(10 + batch_index));
+            while let Some(WatchStreamItem::Batch(_, revision)) = watch.pop_next() {
                 out.push(revision.get());
             }
         }
         assert_eq!(out, [10, 11, 12, 13]);
         watch.on_item(5, batch(15));
         watch.restart(7, 2);
-        assert!(watch.next().is_none());
+        assert!(watch.pop_next().is_none());
         watch.on_item(0, batch(14));
-        assert!(watch.next().is_some());
+        assert!(watch.pop_next().is_some());
     }
 }

@@ -36,7 +36,7 @@ pub(crate) enum SimRequestBody {
         is_linearizable: bool,
     },
     ReadRecords {
-        pick: RecordSelector,
+        selector: RecordSelector,
         bytes_max: usize,
         is_linearizable: bool,
     },
@@ -58,18 +58,18 @@ pub(crate) struct SimResponse {
 pub(crate) enum SimResponseBody {
     /// The watch is alive, and `sent` batches were sent.
     Alive {
-        sent: u64,
+        sent_batches: u64,
     },
     Result(Box<Result<MachineResponse, Error>>),
     /// The `nth` batch of a watch.
     Batch {
-        nth: u64,
+        batch_index: u64,
         events: Rc<[Arc<Event>]>,
         revision: Revision,
     },
     /// The watch ended after `nth` batches.
     Ended {
-        nth: u64,
+        batch_index: u64,
         error: Error,
     },
     WatchNotFound,

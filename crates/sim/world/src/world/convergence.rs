@@ -110,8 +110,8 @@ impl<G: SimNode> World<'_, G> {
     }
 
     fn remaining_members(&self) -> Vec<u32> {
-        let living = self.members.iter().filter(|member| !member.is_lost);
-        living.map(|member| member.number).collect()
+        let remaining = self.members.iter().filter(|member| !member.is_lost);
+        remaining.map(|member| member.number).collect()
     }
 
     /// Clears a member's faults and starts it if it is down.
@@ -120,8 +120,8 @@ impl<G: SimNode> World<'_, G> {
         if let Some(other) = self.member(number).swapped_with {
             self.member(number).swapped_with = None;
             self.member(other).swapped_with = None;
-            let one = std::mem::take(&mut self.member(number).drive);
-            self.member(number).drive = std::mem::replace(&mut self.member(other).drive, one);
+            let drive = std::mem::take(&mut self.member(number).drive);
+            self.member(number).drive = std::mem::replace(&mut self.member(other).drive, drive);
         }
         let member = self.member(number);
         member.drive.heal();
@@ -145,31 +145,33 @@ impl<G: SimNode> World<'_, G> {
     /// undamaged members.
     fn choose_core(&mut self) -> Vec<u32> {
         // Ignore the views of members that are known to be removed.
-        let known =
+        let leader_membership =
             self.confirmed_leader().and_then(|at| self.members[at as usize - 1].membership());
-        let counts = |id: MemberId| known.is_none_or(|all| all.members().any(|at| at == id));
+        let is_current_member = |id: MemberId| {
+            leader_membership.is_none_or(|membership| membership.members().any(|at| at == id))
+        };
         let views: Vec<Vec<MemberId>> = self
             .members
             .iter()
-            .filter(|member| !member.is_lost && counts(member.id()))
+            .filter(|member| !member.is_lost && is_current_member(member.id()))
             .filter_map(|member| member.membership())
-            .flat_map(|all| [all.voters().to_vec(), all.outgoing().to_vec()])
+            .flat_map(|membership| [membership.voters().to_vec(), membership.outgoing().to_vec()])
             .filter(|voters| !voters.is_empty())
             .collect();
         if views.is_empty() {
             let majority = self.ctx.script.members as usize / 2 + 1;
-            return self.shuffled().into_iter().take(majority).collect();
+            return self.shuffled_members().into_iter().take(majority).collect();
         }
-        let order = self.shuffled();
-        let is_intact = |number: &u32| self.members[*number as usize - 1].damaged.is_none();
-        let (sound, damaged): (Vec<u32>, Vec<u32>) = order.into_iter().partition(is_intact);
+        let order = self.shuffled_members();
+        let is_intact = |number: &u32| self.members[*number as usize - 1].damaged_until.is_none();
+        let (intact, damaged): (Vec<u32>, Vec<u32>) = order.into_iter().partition(is_intact);
         let mut core: Vec<u32> = Vec::new();
-        for number in sound.into_iter().chain(damaged) {
+        for number in intact.into_iter().chain(damaged) {
             let id = MemberId::new(u64::from(number));
-            let has_majority = |voters: &Vec<MemberId>, also: Option<MemberId>| {
+            let has_majority = |voters: &Vec<MemberId>, extra_voter: Option<MemberId>| {
                 let count = voters.iter().filter(|voter| {
                     let number = u32::try_from(voter.get()).unwrap_or(0);
-                    core.contains(&number) || also == Some(**voter)
+                    core.contains(&number) || extra_voter == Some(**voter)
                 });
                 count.count() * 2 > voters.len()
             };
@@ -181,8 +183,8 @@ impl<G: SimNode> World<'_, G> {
         core
     }
 
-    fn shuffled(&self) -> Vec<u32> {
-        let mut rng = self.ctx.rngs.rng(RngDomain::Core, 0, 0);
+    fn shuffled_members(&self) -> Vec<u32> {
+        let mut rng = self.ctx.rngs.rng(RngDomain::CoreQuorum, 0, 0);
         let mut numbers = self.remaining_members();
         for index in (1..numbers.len()).rev() {
             let other =
@@ -194,7 +196,7 @@ impl<G: SimNode> World<'_, G> {
 
     /// Permanently crashes or disconnects each member outside the core.
     fn fail_non_core(&mut self) {
-        let mut rng = self.ctx.rngs.rng(RngDomain::Core, 1, 0);
+        let mut rng = self.ctx.rngs.rng(RngDomain::CoreQuorum, 1, 0);
         let core = self.convergence.core.clone();
         for number in self.remaining_members() {
             if core.contains(&number) {
@@ -225,12 +227,12 @@ impl<G: SimNode> World<'_, G> {
                 self.ctx.network.sever(client, number);
                 self.ctx.network.sever(number, client);
             }
-            for inner in &core {
+            for core_member in &core {
                 if !can_receive {
-                    self.ctx.network.sever(*inner, number);
+                    self.ctx.network.sever(*core_member, number);
                 }
                 if !can_send {
-                    self.ctx.network.sever(number, *inner);
+                    self.ctx.network.sever(number, *core_member);
                 }
             }
         }
@@ -239,21 +241,23 @@ impl<G: SimNode> World<'_, G> {
     /// Returns whether the only voter has lost its disk. Reporting the loss is then all that is
     /// required.
     fn is_unrecoverable(&self) -> bool {
-        let mut living = self.members.iter().filter(|member| !member.is_lost);
-        living.all(|member| member.membership().is_none_or(|all| all.members().next().is_none()))
-            && self.members.iter().any(|member| member.is_lost)
+        let mut remaining = self.members.iter().filter(|member| !member.is_lost);
+        remaining.all(|member| {
+            member.membership().is_none_or(|membership| membership.members().next().is_none())
+        }) && self.members.iter().any(|member| member.is_lost)
     }
 
     fn is_converged(&mut self) -> bool {
         let has_queued_calls = self.call_queues.iter().any(|queue| !queue.is_empty());
         let Some(leader) = self.leader() else { return is_leaderless_converged::<G>(self) };
-        let at = &self.members[leader as usize - 1];
-        let status = at.status();
+        let leader_state = &self.members[leader as usize - 1];
+        let status = leader_state.status();
         let term = status.term.get();
         if term != self.convergence.term.0 {
             self.convergence.term = (term, self.ctx.now);
         }
-        let revision = at.node.as_ref().map_or(synod_base::Revision::ZERO, |node| node.revision());
+        let revision =
+            leader_state.node.as_ref().map_or(synod_base::Revision::ZERO, |node| node.revision());
         if has_queued_calls || !self.clients.is_quiescent(revision) || !self.operator.is_idle() {
             return false;
         }
@@ -263,18 +267,20 @@ impl<G: SimNode> World<'_, G> {
                 return false;
             }
         }
-        let at = &self.members[leader as usize - 1];
-        let membership = at.membership().cloned().unwrap_or_default();
+        let leader_state = &self.members[leader as usize - 1];
+        let membership = leader_state.membership().cloned().unwrap_or_default();
         !membership.is_joint()
-            && status.applied == status.last
+            && status.applied == status.last_index
             && self.members.iter().all(|member| {
                 let id = member.id();
-                let must_converge = membership.members().any(|at| at == id)
+                let must_converge = membership.members().any(|leader_state| leader_state == id)
                     && (self.ctx.script.mode == RunMode::Safety
                         || self.convergence.is_core(member.number));
-                let found = member.status();
+                let member_status = member.status();
                 !must_converge
-                    || member.is_up() && found.applied == status.applied && !found.is_damaged
+                    || member.is_up()
+                        && member_status.applied == status.applied
+                        && !member_status.is_damaged
             })
     }
 
@@ -285,10 +291,10 @@ impl<G: SimNode> World<'_, G> {
             .filter(|member| !member.is_lost)
             .map(|member| {
                 let status = member.status();
-                let up = if member.is_up() { status.role } else { "down" };
+                let role = if member.is_up() { status.role } else { "down" };
                 format!(
-                    "n{} {up} t{} applied {} of {}",
-                    member.number, status.term, status.applied, status.last
+                    "n{} {role} t{} applied {} of {}",
+                    member.number, status.term, status.applied, status.last_index
                 )
             })
             .collect();

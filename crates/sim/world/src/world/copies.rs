@@ -38,8 +38,8 @@ pub(crate) struct SimProgressStores(Vec<SimProgressStore>);
 struct SimProgressStore {
     /// The in-memory state of the member's latest process.
     tracker: Option<RollbackDetector>,
-    runs: BTreeMap<u32, CloneDetector>,
-    saved: Vec<(MemberId, MemberProgress)>,
+    clone_detectors: BTreeMap<u32, CloneDetector>,
+    saved_progress: Vec<(MemberId, MemberProgress)>,
     published_at: Time,
     /// Whether its files' inodes differ from those recorded in the directory.
     is_copy: bool,
@@ -47,14 +47,14 @@ struct SimProgressStore {
     witness: Option<RollbackWitness>,
     /// Set while a clone runs: the peers that have admitted it, each with the generations of the
     /// original and the peer.
-    clone: Option<BTreeSet<(u32, (u32, u32))>>,
+    clone_admissions: Option<BTreeSet<(u32, (u32, u32))>>,
 }
 
 #[derive(Debug)]
 struct DirectoryCopy {
     disk: ModelDisk,
-    known: Option<KnownIncarnations>,
-    saved: Vec<(MemberId, MemberProgress)>,
+    known_incarnations: Option<KnownIncarnations>,
+    saved_progress: Vec<(MemberId, MemberProgress)>,
     membership: Membership,
     progress: MemberProgress,
 }
@@ -120,7 +120,7 @@ impl SimProgressStores {
             store.witness.take_if(|witness| witness.number == number);
         }
         if let Some(store) = self.0.get_mut(number as usize - 1) {
-            store.saved.clear();
+            store.saved_progress.clear();
         }
     }
 }
@@ -142,15 +142,18 @@ impl<G: SimNode> World<'_, G> {
         let index = number as usize - 1;
         let node = self.members[index].node.as_mut().expect("member is running");
         let Some(store) = self.peer_progress.0.get_mut(index) else { return };
-        store.saved.iter().for_each(|(_, note)| node.recall_committed(note.position));
+        store
+            .saved_progress
+            .iter()
+            .for_each(|(_, progress)| node.restore_commit(progress.position));
         let Some(raft) = node.raft() else { return };
-        let mut tracker = RollbackDetector::new(raft, &store.saved);
+        let mut tracker = RollbackDetector::new(raft, &store.saved_progress);
         if store.is_copy {
             let membership = raft.membership();
             tracker.start_probation([membership.voters(), membership.outgoing()].concat(), None);
         }
         store.tracker = Some(tracker);
-        store.runs.clear();
+        store.clone_detectors.clear();
     }
 
     /// Runs a member's periodic peer progress checks.
@@ -170,25 +173,27 @@ impl<G: SimNode> World<'_, G> {
             }
             tracker.start_probation([], None);
         }
-        if self.member(number).damaged.is_none() {
+        if self.member(number).damaged_until.is_none() {
             self.handshakes.set_lost_data(number, false);
         }
         self.dial_from_clone(number);
         if self.ctx.now.since(self.peer_progress.get_mut(number).published_at) >= PUBLISH_INTERVAL {
-            self.publish(number);
+            self.publish_progress(number);
         }
     }
 
     /// Saves the member's peer progress and sends it to the peers that dialed it.
-    fn publish(&mut self, number: u32) {
+    fn publish_progress(&mut self, number: u32) {
         let (generation, store) = (self.generation_of(number), self.peer_progress.get_mut(number));
         let tracker = store.tracker.as_ref().expect("member has started");
         let report = tracker.report();
-        store.saved = tracker.watermarks().collect();
+        store.saved_progress = tracker.watermarks().collect();
         store.is_copy &= tracker.is_on_probation();
         store.published_at = self.ctx.now;
         for witness in self.peer_progress.0.iter_mut().filter_map(|entry| entry.witness.as_mut()) {
-            witness.generation.take_if(|known| (witness.number, *known) == (number, generation));
+            witness.generation.take_if(|witness_generation| {
+                (witness.number, *witness_generation) == (number, generation)
+            });
         }
         for caller in (1..).take(self.members.len()) {
             if self.is_connected(caller, number) && self.can_dial(caller, number) {
@@ -240,10 +245,13 @@ impl<G: SimNode> World<'_, G> {
     fn check_witness(&mut self, number: u32, other: u32) {
         let Some(witness) = self.peer_progress.get_mut(number).witness else { return };
         let Some(status) = self.raft_of(number).map(Raft::status) else { return };
-        let knows =
+        let knows_acknowledgement =
             witness.generation.is_none_or(|generation| generation == self.generation_of(other));
         let acknowledged = witness.acknowledged;
-        if witness.number == other && knows && status.last.max(status.lost_up_to) < acknowledged {
+        if witness.number == other
+            && knows_acknowledgement
+            && status.last.max(status.lost_up_to) < acknowledged
+        {
             let message =
                 format!("n{other} is connected to n{number}, which has lost entry {acknowledged}");
             self.ctx.fail("unseen", vec![number, other], message);
@@ -251,10 +259,10 @@ impl<G: SimNode> World<'_, G> {
     }
 
     /// Records that process `run` dials `to` as member `from`.
-    fn observe_dial(&mut self, from: u32, to: u32, run: u64) -> CloneCheck {
-        let resident = self.is_connected(to, from).then(|| self.generation_of(from).into());
-        let runs = self.peer_progress.get_mut(to).runs.entry(from).or_default();
-        runs.on_connect(runs.generation(), run, resident)
+    fn observe_dial(&mut self, from: u32, to: u32, run_id: u64) -> CloneCheck {
+        let connected_run_id = self.is_connected(to, from).then(|| self.generation_of(from).into());
+        let detector = self.peer_progress.get_mut(to).clone_detectors.entry(from).or_default();
+        detector.on_connect(detector.generation(), run_id, connected_run_id)
     }
 
     /// Dials the peers from the member's clone. A clone at another address gets no messages, and
@@ -263,11 +271,13 @@ impl<G: SimNode> World<'_, G> {
         for other in (1..).take(self.members.len()) {
             let is_original_connected =
                 self.is_connected(number, other) && self.is_connected(other, number);
-            if self.peer_progress.get_mut(number).clone.is_none() || !is_original_connected {
+            if self.peer_progress.get_mut(number).clone_admissions.is_none()
+                || !is_original_connected
+            {
                 continue;
             }
             if self.observe_dial(number, other, CLONE_RUN_ID) == CloneCheck::RejectedClone {
-                self.peer_progress.get_mut(number).clone = None;
+                self.peer_progress.get_mut(number).clone_admissions = None;
                 self.ctx.trace(number, None, || TraceEventKind::Fault {
                     label: "clone is refused".into(),
                 });
@@ -275,8 +285,12 @@ impl<G: SimNode> World<'_, G> {
             }
             self.handshakes.disconnect(number, other);
             let generations = (self.generation_of(number), self.generation_of(other));
-            let admitted =
-                self.peer_progress.get_mut(number).clone.as_mut().expect("clone is running");
+            let admitted = self
+                .peer_progress
+                .get_mut(number)
+                .clone_admissions
+                .as_mut()
+                .expect("clone is running");
             if !admitted.insert((other, generations)) {
                 let message = format!("n{other} admits n{number} and its clone alternately");
                 return self.ctx.fail("unseen", vec![number, other], message);
@@ -285,32 +299,37 @@ impl<G: SimNode> World<'_, G> {
     }
 
     pub(crate) fn clone_member(&mut self, number: u32) -> bool {
-        self.peer_progress.get_mut(number).clone.get_or_insert_default();
+        self.peer_progress.get_mut(number).clone_admissions.get_or_insert_default();
         true
     }
 
     /// Copies the current directory of an undamaged member.
     pub(crate) fn copy_directory(&mut self, number: u32) -> bool {
         let member = &self.members[number as usize - 1];
-        let is_intact = member.damaged.is_none() && !member.has_corrupt_snapshot();
+        let is_intact = member.damaged_until.is_none() && !member.has_corrupt_snapshot();
         let Some(membership) = self.raft_of(number).map(|raft| raft.membership().clone()) else {
             return false;
         };
         if !is_intact
             || member.was_sole_voter
-            || member.may_refuse
+            || member.may_refuse_start
             || member.drive.model.has_cache_only_writes()
         {
             return false;
         }
         let (id, mut disk) = (member.id(), member.drive.model.clone());
         disk.crash(|| true);
-        let (known, store) =
-            (self.handshakes.known(number).clone(), self.peer_progress.get_mut(number));
+        let (known_incarnations, store) =
+            (self.handshakes.incarnations_mut(number).clone(), self.peer_progress.get_mut(number));
         let copy_progress = store.tracker.as_ref().expect("member has started").report().progress;
-        let saved = store.saved.clone();
-        store.directory_copy =
-            Some(DirectoryCopy { disk, known, saved, membership, progress: copy_progress });
+        let saved_progress = store.saved_progress.clone();
+        store.directory_copy = Some(DirectoryCopy {
+            disk,
+            known_incarnations,
+            saved_progress,
+            membership,
+            progress: copy_progress,
+        });
         self.ctx.observe(&Observation::Copied { member: id });
         true
     }
@@ -337,16 +356,16 @@ impl<G: SimNode> World<'_, G> {
         self.crash(number, CrashRetention::Nothing, false);
         self.peer_progress.clear(number);
         let store = self.peer_progress.get_mut(number);
-        (store.saved, store.is_copy) = (copy.saved, is_copy);
+        (store.saved_progress, store.is_copy) = (copy.saved_progress, is_copy);
         store.witness = acknowledged.map(|acknowledged| RollbackWitness {
             number: leader,
             generation,
             acknowledged,
         });
-        *self.handshakes.known(number) = copy.known;
+        *self.handshakes.incarnations_mut(number) = copy.known_incarnations;
         self.handshakes.set_lost_data(number, true);
         let member = self.member(number);
-        (member.drive.model, member.damaged) = (copy.disk, Some(newest));
+        (member.drive.model, member.damaged_until) = (copy.disk, Some(newest));
         self.ctx.observe(&Observation::RolledBack { member: id });
         self.open_after(number, down_us);
         true
@@ -359,7 +378,7 @@ impl<G: SimNode> World<'_, G> {
             let is_ahead = |(peer, progress): &(MemberId, MemberProgress)| {
                 *peer == id && progress.position > copy_progress.position
             };
-            member.number == number || member.is_lost || store.saved.iter().any(is_ahead)
+            member.number == number || member.is_lost || store.saved_progress.iter().any(is_ahead)
         })
     }
 }

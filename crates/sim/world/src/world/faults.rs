@@ -53,7 +53,7 @@ impl<G: SimNode> World<'_, G> {
         }
         self.trace_fault(&timed.item, "");
         if !self.inject_fault(fault, timed.at_us, &timed.item) {
-            self.ctx.stats.skipped += 1;
+            self.ctx.stats.skipped_faults += 1;
         }
     }
 
@@ -72,8 +72,8 @@ impl<G: SimNode> World<'_, G> {
             Fault::Cloned { member } => return self.clone_member(*member),
             Fault::RestartRemoved { member } => return self.restart_removed(*member),
             Fault::CopyDirectory { member } => return self.copy_directory(*member),
-            Fault::Crash { member, keep, down_us } => {
-                return self.crash_for(*member, *keep, *down_us, false);
+            Fault::Crash { member, keep: retention, down_us } => {
+                return self.crash_for(*member, *retention, *down_us, false);
             }
             Fault::DiskFull { member, for_us, allowed_ops: spared } => {
                 self.member(*member).drive.fill(until(*for_us), *spared);
@@ -87,10 +87,14 @@ impl<G: SimNode> World<'_, G> {
                     if *is_kept { SyncFailureMode::Kept } else { SyncFailureMode::Dropped };
                 self.member(*member).drive.fail_next_sync(unwritten, *down_us);
             }
-            Fault::ForceNewCluster { member, keep } => return self.force(*member, *keep),
-            Fault::ForgeIncarnations { member, for_us } => return self.forge(*member, *for_us),
+            Fault::ForceNewCluster { member, keep: retention } => {
+                return self.force_new_cluster(*member, *retention);
+            }
+            Fault::ForgeIncarnations { member, for_us } => {
+                return self.forge_directory(*member, *for_us);
+            }
             Fault::Lie { member, lie: Lie::Equivocate { to }, for_us } => {
-                self.member(*member).deceived = (to.clone(), until(for_us.unwrap_or(u64::MAX)));
+                self.member(*member).equivocation = (to.clone(), until(for_us.unwrap_or(u64::MAX)));
             }
             Fault::FaultyClient { .. } | Fault::Lie { .. } => return false,
             Fault::Link { from, to, state, for_us } => {
@@ -114,7 +118,7 @@ impl<G: SimNode> World<'_, G> {
                     world.restart_empty(*member, *down_us)
                 });
             }
-            Fault::RestoreBackup { member } => return self.restore(*member),
+            Fault::RestoreBackup { member } => return self.restore_new_cluster(*member),
             Fault::BitRot { member, site_seed, down_us, is_unreadable } => {
                 return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     if *is_unreadable {
@@ -158,14 +162,14 @@ impl<G: SimNode> World<'_, G> {
     pub(crate) fn crash_for(
         &mut self,
         member: u32,
-        keep: CrashRetention,
+        retention: CrashRetention,
         down_us: u64,
         is_damaged: bool,
     ) -> bool {
         if !self.member(member).is_up() {
             return false;
         }
-        self.crash(member, keep, is_damaged);
+        self.crash(member, retention, is_damaged);
         self.open_after(member, down_us);
         true
     }
@@ -177,7 +181,7 @@ impl<G: SimNode> World<'_, G> {
         fault: u32,
         at_us: u64,
         member: u32,
-        f: impl FnOnce(&mut Self) -> bool,
+        inject: impl FnOnce(&mut Self) -> bool,
     ) -> bool {
         let is_wipe = matches!(
             self.ctx.script.faults[fault as usize].item,
@@ -185,14 +189,14 @@ impl<G: SimNode> World<'_, G> {
         );
         let is_snapshot =
             matches!(self.ctx.script.faults[fault as usize].item, Fault::SnapshotBitRot { .. });
-        let is_entries = !is_wipe && !is_snapshot;
-        if self.can_lose(member) || is_entries && self.can_lose_entries(member) {
-            return f(self);
+        let affects_log_entries = !is_wipe && !is_snapshot;
+        if self.can_lose_disk(member) || affects_log_entries && self.can_lose_entries(member) {
+            return inject(self);
         }
         // A sole member has no peer to repair from, so it must detect the damage and refuse to
         // start. A wipe would test nothing.
-        if self.members.len() == 1 && !is_wipe && self.members[0].damaged.is_none() {
-            return f(self);
+        if self.members.len() == 1 && !is_wipe && self.members[0].damaged_until.is_none() {
+            return inject(self);
         }
         let waited = self.ctx.now.since(time_from_us(at_us));
         if waited < Duration::from_micros(20 * RETRY_DELAY_US) {
@@ -204,16 +208,16 @@ impl<G: SimNode> World<'_, G> {
 
     /// Returns whether the cluster survives the loss of this member's disk: at most a minority of
     /// the voters would be damaged or lost, and all members agree on the voters.
-    pub(crate) fn can_lose(&self, member: u32) -> bool {
+    pub(crate) fn can_lose_disk(&self, member: u32) -> bool {
         let Some((_, voters)) = self.agreed_voters() else { return false };
-        let is_bad = |state: &&SimMember<G>| {
+        let is_faulty = |state: &&SimMember<G>| {
             state.is_lost
-                || state.damaged.is_some()
+                || state.damaged_until.is_some()
                 || state.swapped_with.is_some()
                 || state.has_corrupt_snapshot()
         };
-        let bad = voters.iter().copied().filter(is_bad).count();
-        self.is_intact_voter(member, &voters) && bad < (voters.len() - 1) / 2
+        let faulty_count = voters.iter().copied().filter(is_faulty).count();
+        self.is_intact_voter(member, &voters) && faulty_count < (voters.len() - 1) / 2
     }
 
     /// Returns whether this member's entries may be corrupted although a minority is already
@@ -222,11 +226,11 @@ impl<G: SimNode> World<'_, G> {
     fn can_lose_entries(&self, member: u32) -> bool {
         let Some((leader, voters)) = self.agreed_voters() else { return false };
         let can_restart = |state: &SimMember<G>| {
-            let is_intact = !state.may_refuse && !state.has_corrupt_snapshot();
+            let is_intact = !state.may_refuse_start && !state.has_corrupt_snapshot();
             !state.is_lost && state.swapped_with.is_none() && is_intact && !state.was_sole_voter
         };
         leader.number != member
-            && leader.damaged.is_none()
+            && leader.damaged_until.is_none()
             && leader.status().is_durable
             && self.is_intact_voter(member, &voters)
             && voters.iter().copied().all(can_restart)
@@ -234,7 +238,7 @@ impl<G: SimNode> World<'_, G> {
 
     fn is_intact_voter(&self, member: u32, voters: &[&SimMember<G>]) -> bool {
         let state = &self.members[member as usize - 1];
-        let is_intact = state.damaged.is_none() && !state.has_corrupt_snapshot();
+        let is_intact = state.damaged_until.is_none() && !state.has_corrupt_snapshot();
         voters.iter().any(|voter| voter.number == member) && !state.is_lost && is_intact
     }
 
@@ -248,9 +252,10 @@ impl<G: SimNode> World<'_, G> {
         let leader = &self.members[self.confirmed_leader()? as usize - 1];
         let membership = leader.membership()?;
         let find = |id: &MemberId| self.members.iter().find(|member| member.id() == *id);
-        let agrees = |found: &SimMember<G>| found.is_lost || found.membership() == Some(membership);
+        let agrees =
+            |member: &SimMember<G>| member.is_lost || member.membership() == Some(membership);
         let is_agreed = membership.members().all(|id| find(&id).is_some_and(agrees));
-        if !is_agreed || membership.is_joint() || self.operator.changes_membership() {
+        if !is_agreed || membership.is_joint() || self.operator.is_changing_membership() {
             return None;
         }
         Some((leader, membership.voters().iter().filter_map(find).collect()))
@@ -273,7 +278,7 @@ impl<G: SimNode> World<'_, G> {
         }
         member.stop();
         member.is_lost = true;
-        self.ctx.addresses.retain(|address| *address != number);
+        self.ctx.client_endpoints.retain(|address| *address != number);
         let member = self.member(number);
         let id = member.id();
         self.ctx.recorder.mix(u64::from(number) << 24 ^ 0x1057);
@@ -300,16 +305,16 @@ impl<G: SimNode> World<'_, G> {
         if first == second || !is_down(first) || !is_down(second) {
             return false;
         }
-        self.exchange(first, second);
+        self.exchange_drives(first, second);
         self.member(first).swapped_with = Some(second);
         self.member(second).swapped_with = Some(first);
         true
     }
 
-    fn exchange(&mut self, first: u32, second: u32) {
-        let one = std::mem::take(&mut self.member(first).drive);
-        let other = std::mem::replace(&mut self.member(second).drive, one);
-        self.member(first).drive = other;
+    fn exchange_drives(&mut self, first: u32, second: u32) {
+        let first_drive = std::mem::take(&mut self.member(first).drive);
+        let second_drive = std::mem::replace(&mut self.member(second).drive, first_drive);
+        self.member(first).drive = second_drive;
     }
 
     /// Handles a member's failure to start.
@@ -320,18 +325,18 @@ impl<G: SimNode> World<'_, G> {
         let member = self.member(number);
         if let Some(other) = member.swapped_with {
             // The operator swaps the disks back.
-            self.exchange(number, other);
+            self.exchange_drives(number, other);
             for number in [number, other] {
                 self.member(number).swapped_with = None;
                 self.open_after(number, RETRY_DELAY_US);
             }
-        } else if error.has_lost_vote && member.damaged.is_some()
-            || member.may_refuse
-            || member.was_sole_voter && member.damaged.is_some()
+        } else if error.has_lost_vote && member.damaged_until.is_some()
+            || member.may_refuse_start
+            || member.was_sole_voter && member.damaged_until.is_some()
         {
             // The member must not guess its vote or run without its snapshot.
             self.mark_lost(number);
-            self.ctx.stats.refused += 1;
+            self.ctx.stats.refused_starts += 1;
             if !is_alone {
                 self.replace_lost(number);
             }
@@ -355,7 +360,7 @@ impl<G: SimNode> World<'_, G> {
 
 /// Returns a fault's node and trace label. `suffix` is empty for the start of the fault.
 pub(crate) fn trace_label(fault: &Fault, suffix: &str) -> (u32, String) {
-    let (node, label) = label(fault);
+    let (node, label) = describe_fault(fault);
     // The end of a crash is traced separately, when the member starts.
     let word = label.split_whitespace().next().unwrap_or_default().to_owned();
     match (suffix, fault) {
@@ -413,14 +418,14 @@ pub(crate) fn fault_duration_us(fault: &Fault) -> Option<u64> {
 }
 
 /// Returns a fault's node and a short description.
-fn label(fault: &Fault) -> (u32, String) {
+fn describe_fault(fault: &Fault) -> (u32, String) {
     match fault {
         Fault::ClockJump { member, by_us } => (*member, format!("clock jumps by {by_us} us")),
         Fault::Cloned { member } => (*member, "a clone runs elsewhere".into()),
         Fault::RestartRemoved { member } => (*member, "starts again, though removed".into()),
         Fault::CopyDirectory { member } => (*member, "directory is copied".into()),
-        Fault::Crash { member, keep, .. } => {
-            let keeps = match keep {
+        Fault::Crash { member, keep: retention, .. } => {
+            let keeps = match retention {
                 CrashRetention::All => "everything",
                 CrashRetention::Nothing => "nothing",
                 CrashRetention::Prefix => "a prefix",
@@ -484,8 +489,8 @@ fn label(fault: &Fault) -> (u32, String) {
     }
 }
 
-fn operator_label(operator: &OperatorAction) -> String {
-    match operator {
+fn operator_label(action: &OperatorAction) -> String {
+    match action {
         OperatorAction::Add => "add a member".into(),
         OperatorAction::Rekey { member } => format!("new key for n{member}"),
         OperatorAction::Remove { member } => format!("remove n{member}"),

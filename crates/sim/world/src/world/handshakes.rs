@@ -33,9 +33,9 @@ pub(crate) struct SimHandshakes {
     /// Maps `(from, to)` to the generations of both ends when they connected.
     connections: BTreeMap<(u32, u32), (u32, u32)>,
     /// The log index of each removal. A member knows of it once it has applied that entry.
-    removed: BTreeMap<MemberId, LogIndex>,
+    removal_indexes: BTreeMap<MemberId, LogIndex>,
     /// Members whose committed removal some member has seen.
-    gone: BTreeSet<MemberId>,
+    committed_removals: BTreeSet<MemberId>,
     /// Until this time a directory is forged, or peers may still hold reports that came from it.
     forged_until: Time,
 }
@@ -43,19 +43,19 @@ pub(crate) struct SimHandshakes {
 #[derive(Debug, Default)]
 struct IdentityState {
     /// The incarnations stored in the member's directory; `None` if it is empty.
-    known: Option<KnownIncarnations>,
+    incarnations: Option<KnownIncarnations>,
     peer_reports: ExclusionReports,
     /// Whether its directory was empty on startup.
     is_new: bool,
     /// Whether it restarted under its old id with missing or stale data.
     has_lost_data: bool,
     /// The value of `known` before it was forged.
-    original: Option<KnownIncarnations>,
+    original_incarnations: Option<KnownIncarnations>,
 }
 
 impl SimHandshakes {
     pub(crate) fn new(script: &Script, members_max: usize) -> Self {
-        let is_needed = script.faults.iter().any(|timed| {
+        let is_enabled = script.faults.iter().any(|timed| {
             needs_peer_progress(&timed.item)
                 || matches!(
                     timed.item,
@@ -64,9 +64,9 @@ impl SimHandshakes {
                         | Fault::RestartEmpty { .. }
                 )
         });
-        let count = if is_needed { members_max } else { 0 };
+        let count = if is_enabled { members_max } else { 0 };
         Self {
-            is_enabled: is_needed,
+            is_enabled,
             identities: (0..count).map(|_| IdentityState::default()).collect(),
             ..Self::default()
         }
@@ -77,8 +77,8 @@ impl SimHandshakes {
     }
 
     /// Returns the incarnations stored in a member's directory.
-    pub(crate) fn known(&mut self, number: u32) -> &mut Option<KnownIncarnations> {
-        &mut self.identity(number).known
+    pub(crate) fn incarnations_mut(&mut self, number: u32) -> &mut Option<KnownIncarnations> {
+        &mut self.identity(number).incarnations
     }
 
     pub(crate) fn has_lost_data(&self, number: u32) -> bool {
@@ -96,7 +96,7 @@ impl SimHandshakes {
     /// Records a removal that is about to be appended after entry `after`.
     pub(crate) fn record_removal(&mut self, member: MemberId, after: LogIndex) {
         if self.is_enabled {
-            self.removed.entry(member).or_insert(after.next());
+            self.removal_indexes.entry(member).or_insert(after.next());
         }
     }
 
@@ -117,11 +117,11 @@ impl<G: SimNode> World<'_, G> {
         let random =
             self.ctx.rngs.number(RngDomain::Open, u64::from(number) << 32, generation.into());
         let identity = self.handshakes.identity(number);
-        identity.is_new = identity.known.is_none();
+        identity.is_new = identity.incarnations.is_none();
         identity.peer_reports = ExclusionReports::default();
         let create =
             || KnownIncarnations::new(id, BTreeMap::new(), Incarnation::from_random(random));
-        identity.known.get_or_insert_with(create);
+        identity.incarnations.get_or_insert_with(create);
         self.ctx.schedule_after_us(0, SimEvent::Dial { member: number, generation });
     }
 
@@ -135,7 +135,7 @@ impl<G: SimNode> World<'_, G> {
 
     /// Returns whether both members are running and can reach each other.
     pub(crate) fn can_dial(&self, from: u32, to: u32) -> bool {
-        let reaches = |from, to| self.ctx.network.reaches(self.ctx.now, from, to);
+        let reaches = |from, to| self.ctx.network.is_reachable(self.ctx.now, from, to);
         let is_up = |number: u32| self.members[number as usize - 1].is_up();
         from != to && is_up(from) && is_up(to) && reaches(from, to) && reaches(to, from)
     }
@@ -168,17 +168,17 @@ impl<G: SimNode> World<'_, G> {
         let Some(node) = &member.node else { return };
         let Some(membership) = node.committed_membership() else { return };
         let applied = node.status().applied;
-        let is_gone = |(id, index): &(&MemberId, &LogIndex)| {
+        let is_removed = |(id, index): &(&MemberId, &LogIndex)| {
             applied >= **index && membership.members().all(|member| member != **id)
         };
-        let gone: BTreeSet<MemberId> =
-            self.handshakes.removed.iter().filter(is_gone).map(|(id, _)| *id).collect();
-        self.handshakes.gone.extend(&gone);
-        if let Some(known) = &mut self.handshakes.identity(number).known
-            && known.mark_removed(&gone)
+        let removed_ids: BTreeSet<MemberId> =
+            self.handshakes.removal_indexes.iter().filter(is_removed).map(|(id, _)| *id).collect();
+        self.handshakes.committed_removals.extend(&removed_ids);
+        if let Some(incarnations) = &mut self.handshakes.identity(number).incarnations
+            && incarnations.mark_removed(&removed_ids)
         {
             let is_kept =
-                |from: u32, to| to != number || !gone.contains(&MemberId::new(from.into()));
+                |from: u32, to| to != number || !removed_ids.contains(&MemberId::new(from.into()));
             self.handshakes.connections.retain(|(from, to), _| is_kept(*from, *to));
         }
     }
@@ -187,30 +187,35 @@ impl<G: SimNode> World<'_, G> {
         let (caller, callee) = (self.member(from).id(), self.member(to).id());
         let generations = (self.generation_of(from), self.generation_of(to));
         let caller_peers =
-            self.handshakes.identity(from).known.as_ref().expect("member has started");
+            self.handshakes.identity(from).incarnations.as_ref().expect("member has started");
         let (incarnation, known_incarnation) =
             (caller_peers.local_incarnation(), caller_peers.get(callee));
         if known_incarnation.and_then(Incarnation::exclusion).is_some() {
             return;
         }
-        let callee_peers = self.handshakes.identity(to).known.as_mut().expect("member has started");
-        let own = callee_peers.local_incarnation();
+        let callee_peers =
+            self.handshakes.identity(to).incarnations.as_mut().expect("member has started");
+        let callee_incarnation = callee_peers.local_incarnation();
         match callee_peers.check_peer(caller, incarnation, known_incarnation) {
             PeerAdmission::Known | PeerAdmission::New => {
                 callee_peers.insert(caller, incarnation);
                 let identity = self.handshakes.identity(from);
-                identity.known.as_mut().expect("member has started").insert(callee, own);
+                identity
+                    .incarnations
+                    .as_mut()
+                    .expect("member has started")
+                    .insert(callee, callee_incarnation);
                 identity.peer_reports.on_response(callee, None);
                 if self.exchange_reports(from, to) {
                     self.handshakes.connections.insert((from, to), generations);
                 }
             }
-            PeerAdmission::Rejected(verdict) => {
-                self.handshakes.identity(from).peer_reports.on_response(callee, Some(verdict));
+            PeerAdmission::Rejected(reason) => {
+                self.handshakes.identity(from).peer_reports.on_response(callee, Some(reason));
                 self.check_peer_reports(from);
             }
-            PeerAdmission::ClaimsExclusion(verdict) => {
-                self.handshakes.identity(to).peer_reports.on_claim(caller, verdict);
+            PeerAdmission::ClaimsExclusion(reason) => {
+                self.handshakes.identity(to).peer_reports.on_claim(caller, reason);
                 self.check_peer_reports(to);
             }
         }
@@ -228,31 +233,31 @@ impl<G: SimNode> World<'_, G> {
         }
         voters.sort_unstable();
         voters.dedup();
-        let is_blank = node.status().last == LogIndex::ZERO;
+        let is_log_empty = node.status().last_index == LogIndex::ZERO;
         let identity = self.handshakes.identity(number);
         let status = LocalMembership {
             member,
             voters: &voters,
-            is_log_empty: is_blank,
+            is_log_empty,
             is_first_start: identity.is_new,
         };
-        if let Some(verdict) = identity.peer_reports.decide(&status) {
-            self.expel(number, verdict);
+        if let Some(reason) = identity.peer_reports.decide(&status) {
+            self.expel(number, reason);
         }
     }
 
-    pub(crate) fn expel(&mut self, number: u32, verdict: ExclusionReason) {
+    pub(crate) fn expel(&mut self, number: u32, reason: ExclusionReason) {
         let id = self.member(number).id();
         let has_lost_data = self.handshakes.identity(number).has_lost_data;
-        if !has_lost_data && !self.handshakes.gone.contains(&id) {
+        if !has_lost_data && !self.handshakes.committed_removals.contains(&id) {
             let message =
-                format!("n{number} exits as {verdict:?}, though it belongs to the cluster");
+                format!("n{number} exits as {reason:?}, though it belongs to the cluster");
             return self.ctx.fail("expelled", vec![number], message);
         }
         self.ctx
-            .trace(number, None, || TraceEventKind::Fault { label: format!("exits: {verdict:?}") });
+            .trace(number, None, || TraceEventKind::Fault { label: format!("exits: {reason:?}") });
         let identity = self.handshakes.identity(number);
-        identity.known.as_mut().expect("member has started").exclude_self(verdict);
+        identity.incarnations.as_mut().expect("member has started").exclude_self(reason);
         self.crash(number, CrashRetention::All, has_lost_data);
         self.mark_lost(number);
         if has_lost_data {
@@ -264,18 +269,21 @@ impl<G: SimNode> World<'_, G> {
     /// old incarnation, or they could not detect the loss.
     pub(crate) fn restart_empty(&mut self, number: u32, down_us: u64) -> bool {
         let id = self.member(number).id();
-        let own = self
+        let own_incarnation = self
             .handshakes
             .identity(number)
-            .known
+            .incarnations
             .as_ref()
             .map(KnownIncarnations::local_incarnation);
         let knows_incarnation = |other: &crate::member::SimMember<G>| {
-            let known = self.handshakes.identities[other.number as usize - 1].known.as_ref();
-            other.is_lost || other.number == number || known.and_then(|known| known.get(id)) == own
+            let incarnations =
+                self.handshakes.identities[other.number as usize - 1].incarnations.as_ref();
+            other.is_lost
+                || other.number == number
+                || incarnations.and_then(|incarnations| incarnations.get(id)) == own_incarnation
         };
         let is_founder = self.members[number as usize - 1].is_founder;
-        if !is_founder || own.is_none() || !self.members.iter().all(knows_incarnation) {
+        if !is_founder || own_incarnation.is_none() || !self.members.iter().all(knows_incarnation) {
             return false;
         }
         self.crash(number, CrashRetention::Nothing, true);
@@ -284,7 +292,7 @@ impl<G: SimNode> World<'_, G> {
         self.peer_progress.clear(number);
         let member = self.member(number);
         member.drive = SimDrive::default();
-        member.damaged = Some(LogIndex::new(u64::MAX));
+        member.damaged_until = Some(LogIndex::new(u64::MAX));
         self.ctx.observe(&Observation::Wiped { member: id });
         self.ctx.stats.wipes += 1;
         self.open_after(number, down_us);
@@ -292,25 +300,26 @@ impl<G: SimNode> World<'_, G> {
     }
 
     /// Restarts a member with wrong incarnations for all peers in its directory.
-    pub(crate) fn forge(&mut self, number: u32, for_us: u64) -> bool {
+    pub(crate) fn forge_directory(&mut self, number: u32, for_us: u64) -> bool {
         let now = self.ctx.now;
-        let others = self.agreed_voter_count().saturating_sub(1);
-        let is_busy = self.operator.changes_membership() || self.handshakes.is_forged(now);
+        let other_voters = self.agreed_voter_count().saturating_sub(1);
+        let is_busy = self.operator.is_changing_membership() || self.handshakes.is_forged(now);
         // With two voters, each would trust the other's report.
-        if others < 2 || is_busy || !self.member(number).is_up() {
+        if other_voters < 2 || is_busy || !self.member(number).is_up() {
             return false;
         }
         // An initial voter with an empty log would trust the first report.
-        let has_log = |member: &crate::member::SimMember<G>| member.status().last > LogIndex::ZERO;
+        let has_log =
+            |member: &crate::member::SimMember<G>| member.status().last_index > LogIndex::ZERO;
         let identity = self.handshakes.identity(number);
         if identity.has_lost_data
             || !self.members.iter().all(|member| member.is_lost || has_log(member))
         {
             return false;
         }
-        let known = identity.known.take().expect("member has started");
-        identity.known = Some(forged(&known));
-        identity.original = Some(known);
+        let incarnations = identity.incarnations.take().expect("member has started");
+        identity.incarnations = Some(forge_incarnations(&incarnations));
+        identity.original_incarnations = Some(incarnations);
         // The peers redial within this time.
         let grace = Duration::from_micros(2 * self.ctx.script.tuning.election_timeout_us);
         self.handshakes.forged_until = now + Duration::from_micros(for_us) + grace;
@@ -323,8 +332,10 @@ impl<G: SimNode> World<'_, G> {
         if !self.handshakes.is_enabled {
             return;
         }
-        let Some(original) = self.handshakes.identity(number).original.take() else { return };
-        self.handshakes.identity(number).known = Some(original);
+        let Some(original) = self.handshakes.identity(number).original_incarnations.take() else {
+            return;
+        };
+        self.handshakes.identity(number).incarnations = Some(original);
         self.crash_for(number, CrashRetention::All, RESTART_US, false);
     }
 
@@ -335,14 +346,15 @@ impl<G: SimNode> World<'_, G> {
         let Some(member) = self.members.get_mut((number as usize).wrapping_sub(1)) else {
             return false;
         };
-        let is_intact =
-            member.damaged.is_none() && !member.may_refuse && member.swapped_with.is_none();
-        let is_removed = self.handshakes.removed.contains_key(&member.id());
+        let is_intact = member.damaged_until.is_none()
+            && !member.may_refuse_start
+            && member.swapped_with.is_none();
+        let is_removed = self.handshakes.removal_indexes.contains_key(&member.id());
         let identity = self.handshakes.identity(number);
         if !member.is_lost || !is_removed || !is_intact || identity.has_lost_data {
             return false;
         }
-        identity.known = identity.known.as_ref().map(forged);
+        identity.incarnations = identity.incarnations.as_ref().map(forge_incarnations);
         member.is_lost = false;
         // Only its process exited, so all writes survive.
         member.drive.crash(CrashRetention::All, &mut rng);
@@ -352,15 +364,15 @@ impl<G: SimNode> World<'_, G> {
 }
 
 /// Returns a copy with a wrong incarnation for every peer.
-fn forged(known: &KnownIncarnations) -> KnownIncarnations {
-    let (member, own) = (known.member(), known.local_incarnation());
-    let other = |(id, known_incarnation): (MemberId, Incarnation)| {
+fn forge_incarnations(incarnations: &KnownIncarnations) -> KnownIncarnations {
+    let (member, own_incarnation) = (incarnations.member(), incarnations.local_incarnation());
+    let forge_entry = |(id, known_incarnation): (MemberId, Incarnation)| {
         let known_incarnation = if id == member {
-            own
+            own_incarnation
         } else {
             Incarnation::from_random(known_incarnation.get().wrapping_add(5))
         };
         (id, known_incarnation)
     };
-    KnownIncarnations::new(member, known.iter().map(other).collect(), own)
+    KnownIncarnations::new(member, incarnations.iter().map(forge_entry).collect(), own_incarnation)
 }

@@ -27,10 +27,10 @@ const RESTART_US: u64 = 5_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct SimOperator {
-    waiting: VecDeque<OperatorTask>,
-    current: Option<OperatorTask>,
+    queued_tasks: VecDeque<OperatorTask>,
+    current_task: Option<OperatorTask>,
     /// Identifies the latest request.
-    token: u64,
+    request_token: u64,
     /// The send time of the pending request.
     requested_at: Option<Time>,
     /// Whether the request succeeded, once its response has arrived.
@@ -67,31 +67,31 @@ impl OperatorTask {
 
 impl SimOperator {
     /// Returns whether a membership change is queued or in progress.
-    pub(crate) fn changes_membership(&self) -> bool {
+    pub(crate) fn is_changing_membership(&self) -> bool {
         let changes = |task: &OperatorTask| !matches!(task.goal, OperatorGoal::Transfer(_));
-        self.current.iter().chain(&self.waiting).any(changes)
+        self.current_task.iter().chain(&self.queued_tasks).any(changes)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.current.is_none() && self.waiting.is_empty()
+        self.current_task.is_none() && self.queued_tasks.is_empty()
     }
 
     /// Abandons all tasks.
     pub(crate) fn stop(&mut self) {
-        self.waiting.clear();
-        self.current = None;
+        self.queued_tasks.clear();
+        self.current_task = None;
     }
 
-    pub(crate) fn on_response(&mut self, token: u64, is_done: bool) {
-        if token == self.token && self.requested_at.is_some() {
-            self.response = Some(is_done);
+    pub(crate) fn on_response(&mut self, token: u64, succeeded: bool) {
+        if token == self.request_token && self.requested_at.is_some() {
+            self.response = Some(succeeded);
         }
     }
 }
 
 impl<G: SimNode> World<'_, G> {
-    pub(crate) fn on_operator_fault(&mut self, operator: &OperatorAction) {
-        match operator {
+    pub(crate) fn on_operator_fault(&mut self, operator_action: &OperatorAction) {
+        match operator_action {
             OperatorAction::Add => self.enqueue_task(OperatorTask::add()),
             // Simulated Raft members have no keys.
             OperatorAction::Rekey { .. } => {}
@@ -111,7 +111,7 @@ impl<G: SimNode> World<'_, G> {
                 let target = self.members.get((*member as usize).wrapping_sub(1));
                 if target.is_some_and(crate::member::SimMember::is_up) {
                     let action = AdminAction::Snapshot;
-                    self.deliver(*member, NodeInput::Operate { token: 0, action }, None);
+                    self.deliver(*member, NodeInput::Admin { token: 0, action }, None);
                 }
             }
             OperatorAction::Transfer { to } => {
@@ -121,7 +121,7 @@ impl<G: SimNode> World<'_, G> {
     }
 
     pub(crate) fn enqueue_task(&mut self, task: OperatorTask) {
-        self.operator.waiting.push_back(task);
+        self.operator.queued_tasks.push_back(task);
         if !self.operator.is_polling {
             self.operator.is_polling = true;
             self.ctx.schedule_after_us(0, SimEvent::Operator);
@@ -139,12 +139,12 @@ impl<G: SimNode> World<'_, G> {
     }
 
     fn poll_task(&mut self) {
-        if self.operator.current.is_none() {
-            self.operator.current = self.operator.waiting.pop_front();
+        if self.operator.current_task.is_none() {
+            self.operator.current_task = self.operator.queued_tasks.pop_front();
             self.operator.requested_at = None;
             self.operator.response = None;
         }
-        let Some(mut task) = self.operator.current.take() else { return };
+        let Some(mut task) = self.operator.current_task.take() else { return };
         task.polls += 1;
         if task.polls > POLLS_MAX {
             return;
@@ -156,12 +156,12 @@ impl<G: SimNode> World<'_, G> {
             task.goal = OperatorGoal::AddLearner(self.add_member(false));
         }
         if let OperatorGoal::Replace(voters) = &mut task.goal {
-            self.start_missing(voters);
+            self.start_missing_voters(voters);
         }
         let response = self.operator.response.take();
-        if let Some(is_done) = response {
+        if let Some(succeeded) = response {
             self.operator.requested_at = None;
-            if is_done && !self.advance_task(&mut task) {
+            if succeeded && !self.advance_task(&mut task) {
                 return;
             }
         }
@@ -172,7 +172,7 @@ impl<G: SimNode> World<'_, G> {
         {
             return;
         }
-        self.operator.current = Some(task);
+        self.operator.current_task = Some(task);
     }
 
     /// Moves to the task's next goal. Returns whether there is one.
@@ -194,7 +194,7 @@ impl<G: SimNode> World<'_, G> {
         let Some(leader) = self.leader() else { return true };
         let Some(membership) = self.members[leader as usize - 1].membership() else { return false };
         let membership = membership.clone();
-        if self.is_reached(&membership, &task.goal) {
+        if self.is_goal_reached(&membership, &task.goal) {
             return self.advance_task(task);
         }
         let id = |member: &u32| MemberId::new(u64::from(*member));
@@ -207,8 +207,8 @@ impl<G: SimNode> World<'_, G> {
                 AdminAction::Change(MembershipChange::Promote(id(member)))
             }
             OperatorGoal::Remove(member) => {
-                let newest = self.members[leader as usize - 1].status().last;
-                self.handshakes.record_removal(id(member), newest);
+                let last_index = self.members[leader as usize - 1].status().last_index;
+                self.handshakes.record_removal(id(member), last_index);
                 AdminAction::Change(MembershipChange::Remove(id(member)))
             }
             OperatorGoal::Replace(voters) => AdminAction::Change(MembershipChange::Replace {
@@ -222,29 +222,32 @@ impl<G: SimNode> World<'_, G> {
         if !self.leaves_a_quorum(&membership, &task.goal) {
             return false;
         }
-        self.operator.token += 1;
+        self.operator.request_token += 1;
         self.operator.requested_at = Some(self.ctx.now);
-        let token = self.operator.token;
-        self.deliver(leader, NodeInput::Operate { token, action }, None);
+        let token = self.operator.request_token;
+        self.deliver(leader, NodeInput::Admin { token, action }, None);
         true
     }
 
-    fn is_reached(&self, membership: &Membership, goal: &OperatorGoal) -> bool {
+    fn is_goal_reached(&self, membership: &Membership, goal: &OperatorGoal) -> bool {
         let id = |member: u32| MemberId::new(u64::from(member));
         if membership.is_joint() {
             return false;
         }
         match goal {
             OperatorGoal::AddLearner(member) => {
-                membership.members().any(|found| found == id(*member))
+                membership.members().any(|member_id| member_id == id(*member))
             }
             OperatorGoal::Promote(member) => membership.voters().contains(&id(*member)),
-            OperatorGoal::Remove(member) => !membership.members().any(|found| found == id(*member)),
+            OperatorGoal::Remove(member) => {
+                !membership.members().any(|member_id| member_id == id(*member))
+            }
             OperatorGoal::Replace(voters) => {
-                let mut wanted: Vec<MemberId> = voters.iter().map(|member| id(*member)).collect();
-                wanted.sort_unstable();
-                wanted.dedup();
-                wanted.is_empty() || membership.voters() == wanted
+                let mut desired_voters: Vec<MemberId> =
+                    voters.iter().map(|member| id(*member)).collect();
+                desired_voters.sort_unstable();
+                desired_voters.dedup();
+                desired_voters.is_empty() || membership.voters() == desired_voters
             }
             OperatorGoal::Start | OperatorGoal::Transfer(_) => false,
         }
@@ -256,18 +259,18 @@ impl<G: SimNode> World<'_, G> {
             membership.voters().iter().filter_map(|id| u32::try_from(id.get()).ok()).collect();
         match goal {
             OperatorGoal::Remove(member) => voters.retain(|voter| voter != member),
-            OperatorGoal::Replace(wanted) => voters.clone_from(wanted),
+            OperatorGoal::Replace(desired_voters) => voters.clone_from(desired_voters),
             _ => return true,
         }
-        let living = voters.iter().filter(|voter| {
+        let healthy_voters = voters.iter().filter(|voter| {
             let member = &self.members[**voter as usize - 1];
-            !member.is_lost && member.damaged.is_none()
+            !member.is_lost && member.damaged_until.is_none()
         });
-        living.count() * 2 > voters.len()
+        healthy_voters.count() * 2 > voters.len()
     }
 
     /// Starts the desired voters that do not exist yet, and drops lost ones from the list.
-    fn start_missing(&mut self, voters: &mut Vec<u32>) {
+    fn start_missing_voters(&mut self, voters: &mut Vec<u32>) {
         for voter in voters.iter_mut() {
             if *voter as usize > self.members.len() && self.members.len() < self.members_max {
                 *voter = self.add_member(false);
@@ -291,7 +294,9 @@ impl<G: SimNode> World<'_, G> {
         let removed = self.members.iter().filter(|member| {
             !member.is_lost
                 && !stays(member.number)
-                && member.membership().is_some_and(|all| all.members().next().is_some())
+                && member
+                    .membership()
+                    .is_some_and(|membership| membership.members().next().is_some())
         });
         let removed: Vec<u32> = removed.map(|member| member.number).collect();
         for member in removed {
@@ -323,9 +328,9 @@ impl<G: SimNode> World<'_, G> {
                 .schedule_after_us(RETIRE_DELAY_US, SimEvent::Retire { member: number });
         };
         let membership = self.members[leader as usize - 1].membership();
-        let is_change_pending = self.operator.changes_membership();
+        let is_change_pending = self.operator.is_changing_membership();
         if !is_change_pending
-            && membership.is_some_and(|all| all.members().all(|member| member != id))
+            && membership.is_some_and(|membership| membership.members().all(|member| member != id))
         {
             self.mark_lost(number);
         }

@@ -14,8 +14,9 @@ fn random_retention(rng: &mut Xoshiro256) -> CrashRetention {
 }
 
 fn random_fault(rng: &mut Xoshiro256, members: u32) -> Fault {
-    let mut any = || 1 + u32::try_from(rng.below(u64::from(members))).expect("value is small");
-    let (member, other) = (any(), any());
+    let mut random_member =
+        || 1 + u32::try_from(rng.below(u64::from(members))).expect("value is small");
+    let (member, other) = (random_member(), random_member());
     let for_us = 20_000 + rng.below(300_000);
     match rng.below(21) {
         0 => Fault::ClockJump { member, by_us: 5_000_000 - 1_000_000 * for_us.cast_signed() % 10 },
@@ -69,10 +70,10 @@ fn converges_after_mixed_faults() {
     for seed in 0..60 {
         let (run, observer) = run_checked(&faulty_script(seed, 3 + 2 * u32::from(seed % 2 == 0)));
         assert!(run.end.converged, "seed {seed}");
-        assert_eq!(observer.returned, 150);
+        assert_eq!(observer.calls_returned, 150);
         let first = &run.end.members[0];
         assert!(run.end.members.iter().all(|member| member.digest == first.digest));
-        crashed += observer.crashed;
+        crashed += observer.crashes;
         damaged += run.stats.damages;
     }
     assert!(crashed > 100 && damaged > 10, "{crashed} {damaged}");
@@ -85,7 +86,7 @@ fn core_quorum_progresses_after_faults() {
         script.mode = RunMode::Liveness;
         let (run, observer) = run_checked(&script);
         assert!(run.end.converged);
-        assert_eq!(observer.returned, observer.invoked);
+        assert_eq!(observer.calls_returned, observer.calls_invoked);
     }
 }
 
@@ -112,8 +113,8 @@ fn operator_changes_membership() {
             with_fault(script, 4_000_000, Fault::Operator(OperatorAction::Replace { voters }));
         let (run, observer) = run_checked(&script);
         assert!(run.end.converged);
-        assert_eq!(run.stats.skipped, 0);
-        assert!(observer.lost >= 2, "{}", observer.lost);
+        assert_eq!(run.stats.skipped_faults, 0);
+        assert!(observer.members_lost >= 2, "{}", observer.members_lost);
         let voters: Vec<u64> = run.end.voters.iter().map(|voter| voter.get()).collect();
         assert_eq!(voters, [3, 4, 6, 7], "seed {seed}");
         assert_eq!(run.end.members.len(), voters.len());
@@ -136,7 +137,7 @@ fn damaged_sole_voter_refuses_to_start() {
 
 #[test]
 fn leader_repairs_corrupt_majority() {
-    let mut majorities = 0;
+    let mut corrupt_majority_runs = 0;
     for seed in 0..20 {
         let mut script = with_calls(base_script(ConsensusProtocol::Raft, 3, 2, seed), 100);
         script.duration_us = 4_000_000;
@@ -148,9 +149,9 @@ fn leader_repairs_corrupt_majority() {
         }
         let (run, _) = run_checked(&script);
         assert!(run.end.converged, "seed {seed}");
-        majorities += u32::from(run.stats.damages > 1);
+        corrupt_majority_runs += u32::from(run.stats.damages > 1);
     }
-    assert!(majorities > 3, "{majorities}");
+    assert!(corrupt_majority_runs > 3, "{corrupt_majority_runs}");
 }
 
 #[test]
@@ -164,6 +165,6 @@ fn detects_swapped_disks() {
     let script = with_fault(script, 810_000, Fault::DiskSwap { first: 1, second: 2 });
     let (run, observer) = run_checked(&script);
     assert!(run.end.converged);
-    assert_eq!(run.stats.skipped, 0);
-    assert_eq!(observer.returned, 60);
+    assert_eq!(run.stats.skipped_faults, 0);
+    assert_eq!(observer.calls_returned, 60);
 }

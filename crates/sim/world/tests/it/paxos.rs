@@ -37,8 +37,8 @@ fn chooses_value_despite_faults() {
         let (run, observer) = run_seed(seed);
         assert_eq!(run.violation, None, "seed {seed}");
         assert!(run.end.converged);
-        assert_eq!((observer.invoked, observer.done), (3, 3), "seed {seed}");
-        assert!(observer.crashed > 0);
+        assert_eq!((observer.calls_invoked, observer.calls_succeeded), (3, 3), "seed {seed}");
+        assert!(observer.crashes > 0);
     }
 }
 

@@ -65,9 +65,9 @@ pub(crate) fn base_script(
 /// Adds calls of all kinds, spread over the time after the first election.
 pub(crate) fn with_calls(mut script: Script, calls: u64) -> Script {
     let mut rng = Xoshiro256::new(script.seed ^ 0xca11);
-    let first = 400_000;
+    let start_us = 400_000;
     for serial in 1..=calls {
-        let at_us = first + serial * (script.duration_us - first) / (calls + 1);
+        let at_us = start_us + serial * (script.duration_us - start_us) / (calls + 1);
         let client = u32::try_from(rng.below(u64::from(script.clients))).expect("value is small");
         let call = random_call(&mut rng, serial);
         let retries = rng.chance(700_000);

@@ -20,9 +20,14 @@ fn healthy_cluster_completes_all_calls() {
         script.duration_us = 3_000_000;
         let (run, observer) = run_checked(&with_calls(script, 300));
         assert!(run.end.converged);
-        assert_eq!((observer.invoked, observer.returned), (300, 300));
-        assert!(observer.done > 250, "{} of 300 done, {:?}", observer.done, run.stats);
-        assert!(observer.events > 20);
+        assert_eq!((observer.calls_invoked, observer.calls_returned), (300, 300));
+        assert!(
+            observer.calls_succeeded > 250,
+            "{} of 300 done, {:?}",
+            observer.calls_succeeded,
+            run.stats
+        );
+        assert!(observer.watch_events > 20);
         assert_eq!(run.end.members.len(), members as usize);
         let first = &run.end.members[0];
         assert!(run.end.members.iter().all(|member| member.digest == first.digest));
@@ -50,8 +55,8 @@ fn retries_survive_lossy_network() {
         script.calls.iter_mut().for_each(|call| call.item.retries = true);
         let (run, observer) = run_checked(&script);
         assert!(run.end.converged);
-        assert_eq!(observer.returned, 200);
-        assert_eq!(run.stats.unknown, 0);
+        assert_eq!(observer.calls_returned, 200);
+        assert_eq!(run.stats.unknown_calls, 0);
     }
 }
 
@@ -64,7 +69,7 @@ fn drops_corrupt_messages() {
     script.calls.iter_mut().for_each(|call| call.item.retries = true);
     let (run, _) = run_checked(&script);
     assert!(run.end.converged);
-    assert!(run.stats.garbled > 50, "{} corrupt messages", run.stats.garbled);
+    assert!(run.stats.corrupt_messages > 50, "{} corrupt messages", run.stats.corrupt_messages);
 }
 
 #[test]
@@ -90,14 +95,14 @@ fn core_quorum_progresses_alone() {
         let (run, observer) = run_checked(&with_calls(script, 100));
         assert!(run.end.converged);
         assert_eq!(run.end.members.len(), 3);
-        assert_eq!(observer.returned, observer.invoked);
-        assert!(observer.invoked > 80);
+        assert_eq!(observer.calls_returned, observer.calls_invoked);
+        assert!(observer.calls_invoked > 80);
     }
 }
 
 #[test]
 fn zone_affinity_avoids_partitioned_zone() {
-    let done = |clients_stay_near| {
+    let count_successes = |clients_stay_near| {
         let mut script = base_script(ConsensusProtocol::Raft, 4, 4, 1);
         script.duration_us = 3_000_000;
         script.network.zones = vec![0, 0, 0, 1];
@@ -106,8 +111,11 @@ fn zone_affinity_avoids_partitioned_zone() {
         script.tuning.wait_max_us = 7_000_000;
         let fault = Fault::Partition { groups: vec![vec![4]], for_us: 3_000_000 };
         script.faults = vec![Timed { at_us: 0, item: fault }];
-        run_checked(&with_calls(script, 200)).1.done
+        run_checked(&with_calls(script, 200)).1.calls_succeeded
     };
-    let (near, anywhere) = (done(true), done(false));
-    assert!(near > anywhere, "{near} calls succeeded with zone affinity, {anywhere} without");
+    let (with_affinity, without_affinity) = (count_successes(true), count_successes(false));
+    assert!(
+        with_affinity > without_affinity,
+        "{with_affinity} calls succeeded with zone affinity, {without_affinity} without"
+    );
 }

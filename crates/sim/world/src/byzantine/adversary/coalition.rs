@@ -25,8 +25,8 @@ pub(super) struct Coalition {
     /// Maps a batch's digest to the digest of the conflicting batch that deceived members get.
     pub(super) forks: BTreeMap<Hash, Hash>,
     /// Messages to replay: all of the rare kinds, and in `common` a sample of the rest.
-    pub(super) rare: Vec<PbftMessage>,
-    pub(super) common: Vec<PbftMessage>,
+    pub(super) rare_messages: Vec<PbftMessage>,
+    pub(super) sampled_messages: Vec<PbftMessage>,
     message_count: u64,
 }
 
@@ -38,14 +38,14 @@ impl Coalition {
             batches: BTreeMap::new(),
             oldest_request: None,
             forks: BTreeMap::new(),
-            rare: Vec::new(),
-            common: Vec::new(),
+            rare_messages: Vec::new(),
+            sampled_messages: Vec::new(),
             message_count: 0,
         }
     }
 
     pub(super) fn includes(&self, member: MemberId) -> bool {
-        self.members.contains(&settings::number(member))
+        self.members.contains(&settings::node_id(member))
     }
 
     /// Records an unaltered message from the production code.
@@ -64,21 +64,21 @@ impl Coalition {
             | PbftMessage::NewView(_)
             | PbftMessage::Offer(_)
             | PbftMessage::ViewChange(_)
-                if self.rare.last() != Some(message) =>
+                if self.rare_messages.last() != Some(message) =>
             {
-                self.rare.push(message.clone());
+                self.rare_messages.push(message.clone());
             }
             _ => {}
         }
         self.message_count += 1;
         if self.message_count.is_multiple_of(13) {
-            self.common.push(message.clone());
+            self.sampled_messages.push(message.clone());
         }
     }
 
-    fn record_vote(&mut self, SignedVote { vote, voter: by, signature }: &SignedVote) {
+    fn record_vote(&mut self, SignedVote { vote, voter, signature }: &SignedVote) {
         let key = (vote.epoch, vote.sequence, vote.view, vote.phase as u8, vote.digest);
-        self.votes.entry(key).or_insert((*vote, BTreeMap::new())).1.insert(*by, *signature);
+        self.votes.entry(key).or_insert((*vote, BTreeMap::new())).1.insert(*voter, *signature);
     }
 
     pub(super) fn batch(&self, digest: Hash) -> Option<&RequestBatch> {
@@ -88,8 +88,8 @@ impl Coalition {
     /// Signs the vote as each liar in the committee.
     pub(super) fn sign_all(&self, committee: &Committee, vote: PbftVote) -> Vec<SignedVote> {
         let hash = vote.hash(committee.cluster);
-        let liars = committee.roster.members().iter().filter(|member| self.includes(member.id));
-        liars
+        let attackers = committee.roster.members().iter().filter(|member| self.includes(member.id));
+        attackers
             .map(|it| SignedVote {
                 vote,
                 voter: it.id,

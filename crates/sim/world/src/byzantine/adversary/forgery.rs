@@ -6,44 +6,50 @@ use synod_pbft::{
     VotePhase,
 };
 
-use super::liar_context::{LiarContext, bogus_digest};
+use super::attacker_context::{AttackerContext, bogus_digest};
 use crate::byzantine::settings;
 
-pub(super) fn impersonate(liar: &mut LiarContext<'_, '_>) {
-    let (Some(to), Some(framed)) = (liar.victim(), liar.victim()) else { return };
-    let (batch, sequence) = (liar.empty_batch(), liar.undecided_sequence());
-    let commit = liar.vote(VotePhase::Commit, sequence, batch.digest());
-    match liar.rng.below(4) {
+pub(super) fn impersonate(attacker: &mut AttackerContext<'_, '_>) {
+    let (Some(to), Some(accused)) = (attacker.pick_honest_member(), attacker.pick_honest_member())
+    else {
+        return;
+    };
+    let (batch, sequence) = (attacker.empty_batch(), attacker.undecided_sequence());
+    let commit = attacker.vote(VotePhase::Commit, sequence, batch.digest());
+    match attacker.rng.below(4) {
         0 => {
-            for signed in forge_votes(liar, commit) {
-                liar.send(to, PbftMessage::Commit(signed));
+            for signed in forge_votes(attacker, commit) {
+                attacker.send(to, PbftMessage::Commit(signed));
             }
-            liar.send(to, PbftMessage::Batch { sequence, batch });
+            attacker.send(to, PbftMessage::Batch { sequence, batch });
         }
         1 => {
             let signatures =
-                forge_votes(liar, commit).iter().map(|it| (it.voter, it.signature)).collect();
+                forge_votes(attacker, commit).iter().map(|it| (it.voter, it.signature)).collect();
             let certificate = QuorumCertificate { vote: commit, signatures };
-            liar.send(to, PbftMessage::Decisions(vec![CommittedBatch { certificate, batch }]));
+            attacker.send(to, PbftMessage::Decisions(vec![CommittedBatch { certificate, batch }]));
         }
         2 => {
-            let forge = |vote| SignedVote { voter: settings::id(framed), ..liar.sign(vote) };
+            let forge =
+                |vote| SignedVote { voter: settings::member_id(accused), ..attacker.sign(vote) };
             let second = forge(PbftVote { digest: bogus_digest(commit.digest), ..commit });
-            liar.send(to, PbftMessage::Evidence(Evidence { first: forge(commit), second }));
+            attacker.send(to, PbftMessage::Evidence(Evidence { first: forge(commit), second }));
         }
         _ => {
-            let vote = ViewChange::vote(liar.committee, commit.view.next(), None, &[]);
-            for signed in forge_votes(liar, vote) {
+            let vote = ViewChange::vote(attacker.committee, commit.view.next(), None, &[]);
+            for signed in forge_votes(attacker, vote) {
                 let change = ViewChange { signed, stable: None, prepared: Vec::new() };
-                liar.send(to, PbftMessage::ViewChange(change));
+                attacker.send(to, PbftMessage::ViewChange(change));
             }
         }
     }
 }
 
 /// Forges the vote for every member, or sometimes for unknown member ids.
-fn forge_votes(liar: &mut LiarContext<'_, '_>, vote: PbftVote) -> Vec<SignedVote> {
-    let (own, shift) = (liar.sign(vote), if liar.rng.chance(250_000) { 100 } else { 0 });
-    let ids = liar.committee.roster.members().iter().map(|it| MemberId::new(it.id.get() + shift));
-    ids.map(|by| SignedVote { voter: by, ..own }).collect()
+fn forge_votes(attacker: &mut AttackerContext<'_, '_>, vote: PbftVote) -> Vec<SignedVote> {
+    let (own_vote, id_offset) =
+        (attacker.sign(vote), if attacker.rng.chance(250_000) { 100 } else { 0 });
+    let ids =
+        attacker.committee.roster.members().iter().map(|it| MemberId::new(it.id.get() + id_offset));
+    ids.map(|voter| SignedVote { voter, ..own_vote }).collect()
 }

@@ -3,7 +3,7 @@
 use synod_base::Bytes;
 use synod_pbft::{PbftMessage, PbftSnapshot, PbftVote, Sequence, SnapshotOffer, View, VotePhase};
 
-use super::liar_context::LiarContext;
+use super::attacker_context::AttackerContext;
 use crate::byzantine::registers::SnapshotImage;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -18,7 +18,7 @@ enum SnapshotAttack {
     Trickle,
 }
 
-fn choose_attack(liar: &LiarContext<'_, '_>, sequence: Sequence) -> SnapshotAttack {
+fn choose_attack(attacker: &AttackerContext<'_, '_>, sequence: Sequence) -> SnapshotAttack {
     let attacks = [
         SnapshotAttack::Forge,
         SnapshotAttack::Forge,
@@ -26,25 +26,32 @@ fn choose_attack(liar: &LiarContext<'_, '_>, sequence: Sequence) -> SnapshotAtta
         SnapshotAttack::Swap,
         SnapshotAttack::Trickle,
     ];
-    attacks[liar.shared_choice(sequence.get(), attacks.len() as u64) as usize]
+    attacks[attacker.coalition_strategy(sequence.get(), attacks.len() as u64) as usize]
 }
 
 /// Sends an unsolicited offer of the liar's newest snapshot.
-pub(super) fn advertise(liar: &mut LiarContext<'_, '_>) {
-    let newest = liar.host.disk.images().last();
-    if let Some(offer) = newest.and_then(|image| offer(liar, image.snapshot.sequence))
-        && let Some(to) = liar.victim()
+pub(super) fn advertise(attacker: &mut AttackerContext<'_, '_>) {
+    let newest = attacker.host.disk.images().last();
+    if let Some(offer) = newest.and_then(|image| offer(attacker, image.snapshot.sequence))
+        && let Some(to) = attacker.pick_honest_member()
     {
-        liar.send(to, offer);
+        attacker.send(to, offer);
     }
 }
 
-pub(super) fn alter(liar: &LiarContext<'_, '_>, message: PbftMessage) -> Option<PbftMessage> {
+pub(super) fn alter(
+    attacker: &AttackerContext<'_, '_>,
+    message: PbftMessage,
+) -> Option<PbftMessage> {
     match message {
         PbftMessage::Chunk { sequence, offset, bytes: Some(bytes) } => {
-            let bytes: Bytes = match choose_attack(liar, sequence) {
+            let bytes: Bytes = match choose_attack(attacker, sequence) {
                 SnapshotAttack::Forge | SnapshotAttack::Swap => {
-                    forged(liar, sequence)?.file.get(offset as usize..)?.get(..bytes.len())?.into()
+                    forged_snapshot(attacker, sequence)?
+                        .file
+                        .get(offset as usize..)?
+                        .get(..bytes.len())?
+                        .into()
                 }
                 SnapshotAttack::Stall => return None,
                 SnapshotAttack::Trickle => bytes.get(..1)?.into(),
@@ -52,26 +59,29 @@ pub(super) fn alter(liar: &LiarContext<'_, '_>, message: PbftMessage) -> Option<
             Some(PbftMessage::Chunk { sequence, offset, bytes: Some(bytes) })
         }
         PbftMessage::Decisions(_) => None,
-        PbftMessage::Offer(real) => offer(liar, real.snapshot.sequence),
+        PbftMessage::Offer(real) => offer(attacker, real.snapshot.sequence),
         message => Some(message),
     }
 }
 
-fn offer(liar: &LiarContext<'_, '_>, sequence: Sequence) -> Option<PbftMessage> {
-    let snapshot: PbftSnapshot = match choose_attack(liar, sequence) {
-        SnapshotAttack::Forge => forged(liar, sequence)?.snapshot,
-        _ => liar.host.disk.image(sequence)?.snapshot.clone(),
+fn offer(attacker: &AttackerContext<'_, '_>, sequence: Sequence) -> Option<PbftMessage> {
+    let snapshot: PbftSnapshot = match choose_attack(attacker, sequence) {
+        SnapshotAttack::Forge => forged_snapshot(attacker, sequence)?.snapshot,
+        _ => attacker.host.disk.image(sequence)?.snapshot.clone(),
     };
     let vote = PbftVote {
         view: View::ZERO,
-        ..liar.vote(VotePhase::State, sequence, snapshot.state_hash())
+        ..attacker.vote(VotePhase::State, sequence, snapshot.state_hash())
     };
-    Some(PbftMessage::Offer(SnapshotOffer { snapshot, signed: liar.sign(vote) }))
+    Some(PbftMessage::Offer(SnapshotOffer { snapshot, signed: attacker.sign(vote) }))
 }
 
 /// Returns the snapshot with its last register altered.
-fn forged(liar: &LiarContext<'_, '_>, sequence: Sequence) -> Option<SnapshotImage> {
-    let mut file = liar.host.disk.image(sequence)?.file.to_vec();
+fn forged_snapshot(
+    attacker: &AttackerContext<'_, '_>,
+    sequence: Sequence,
+) -> Option<SnapshotImage> {
+    let mut file = attacker.host.disk.image(sequence)?.file.to_vec();
     *file.last_mut()? ^= 1;
     SnapshotImage::new(sequence, file)
 }

@@ -22,17 +22,17 @@ pub(super) struct ExecutionHistory {
     cluster: Hash,
     batches: Vec<ExecutedBatch>,
     results: BTreeMap<Hash, (Sequence, Bytes)>,
-    timestamps: BTreeSet<(PublicKey, u64, Time)>,
-    states: BTreeMap<Sequence, Hash>,
+    used_timestamps: BTreeSet<(PublicKey, u64, Time)>,
+    state_digests: BTreeMap<Sequence, Hash>,
     /// The last batch in each member's state.
     last_executed: BTreeMap<NodeId, Sequence>,
     /// The latest time that an honest clock has shown.
-    wall: Time,
+    latest_wall_time: Time,
     skew_max: Duration,
 }
 
 struct ExecutedBatch {
-    by: NodeId,
+    first_executor: NodeId,
     digest: Hash,
     results: Vec<(Hash, Bytes)>,
 }
@@ -43,20 +43,20 @@ impl ExecutionHistory {
             cluster,
             batches: Vec::new(),
             results: BTreeMap::new(),
-            timestamps: BTreeSet::new(),
-            states: BTreeMap::new(),
+            used_timestamps: BTreeSet::new(),
+            state_digests: BTreeMap::new(),
             last_executed: BTreeMap::new(),
-            wall: Time::ZERO,
+            latest_wall_time: Time::ZERO,
             skew_max,
         }
     }
 
-    pub(super) fn last(&self) -> Sequence {
+    pub(super) fn last_sequence(&self) -> Sequence {
         Sequence::new(self.batches.len() as u64)
     }
 
     pub(super) fn on_clock(&mut self, wall: Time) {
-        self.wall = self.wall.max(wall);
+        self.latest_wall_time = self.latest_wall_time.max(wall);
     }
 
     pub(super) fn set_last_executed(&mut self, member: NodeId, sequence: Sequence) {
@@ -70,51 +70,70 @@ impl ExecutionHistory {
         results: &[(Hash, Bytes)],
     ) -> OracleResult {
         let sequence = execution.sequence;
-        let before = self.last_executed.insert(member, sequence).unwrap_or_default();
-        if sequence != before.next() {
+        let previous = self.last_executed.insert(member, sequence).unwrap_or_default();
+        if sequence != previous.next() {
             return violation(
                 "execution",
                 member,
-                &format!("executes #{sequence} after #{before}"),
+                &format!("executes #{sequence} after #{previous}"),
             );
         }
-        let Some(known) = self.batches.get(before.get() as usize) else {
-            return self.extend(member, execution, results);
+        let Some(reference) = self.batches.get(previous.get() as usize) else {
+            return self.append_reference_batch(member, execution, results);
         };
-        if known.digest != execution.digest {
-            let (own, other) =
-                (labels::short_digest(execution.digest), labels::short_digest(known.digest));
-            let message =
-                format!("n{member} executes {own} at #{sequence}, and n{} {other}", known.by);
-            return Err(Violation { oracle: "agreement", message, nodes: vec![member, known.by] });
+        if reference.digest != execution.digest {
+            let (own_digest, reference_digest) =
+                (labels::short_digest(execution.digest), labels::short_digest(reference.digest));
+            let message = format!(
+                "n{member} executes {own_digest} at #{sequence}, and n{} {reference_digest}",
+                reference.first_executor
+            );
+            return Err(Violation {
+                oracle: "agreement",
+                message,
+                nodes: vec![member, reference.first_executor],
+            });
         }
-        if known.results != results {
-            let message = format!("has different results at #{sequence} than n{}", known.by);
+        if reference.results != results {
+            let message =
+                format!("has different results at #{sequence} than n{}", reference.first_executor);
             return violation("true-state", member, &message);
         }
         Ok(())
     }
 
-    fn extend(
+    fn append_reference_batch(
         &mut self,
-        by: NodeId,
+        member: NodeId,
         execution: &BatchExecution,
         results: &[(Hash, Bytes)],
     ) -> OracleResult {
         let sequence = execution.sequence;
-        if execution.time > self.wall + self.skew_max {
-            return violation("agreed-time", by, &format!("executes #{sequence} in the future"));
+        if execution.time > self.latest_wall_time + self.skew_max {
+            return violation(
+                "agreed-time",
+                member,
+                &format!("executes #{sequence} in the future"),
+            );
         }
         for (request, _) in &execution.requests {
             let message =
                 |suffix| format!("executes `{}` at #{sequence}{suffix}", labels::request(request));
             if !FakeVerifier.verify(&request.claim(self.cluster)) {
-                return violation("validity", by, &message(", which its client has not signed"));
+                return violation(
+                    "validity",
+                    member,
+                    &message(", which its client has not signed"),
+                );
             }
-            if !self.timestamps.insert((request.client(), request.session(), request.timestamp())) {
+            if !self.used_timestamps.insert((
+                request.client(),
+                request.session(),
+                request.timestamp(),
+            )) {
                 return violation(
                     "at-most-once",
-                    by,
+                    member,
                     &message(" with a timestamp that was already used"),
                 );
             }
@@ -123,7 +142,7 @@ impl ExecutionHistory {
             |(request, result): &(Hash, Bytes)| (*request, (sequence, result.clone()));
         self.results.extend(results.iter().map(with_sequence));
         self.batches.push(ExecutedBatch {
-            by,
+            first_executor: member,
             digest: execution.digest,
             results: results.to_vec(),
         });
@@ -135,12 +154,12 @@ impl ExecutionHistory {
         member: NodeId,
         snapshot: &PbftSnapshot,
     ) -> OracleResult {
-        self.states.entry(snapshot.sequence).or_insert(snapshot.digest);
+        self.state_digests.entry(snapshot.sequence).or_insert(snapshot.digest);
         self.check_state(member, snapshot)
     }
 
     pub(super) fn check_state(&self, member: NodeId, snapshot: &PbftSnapshot) -> OracleResult {
-        if self.states.get(&snapshot.sequence) == Some(&snapshot.digest) {
+        if self.state_digests.get(&snapshot.sequence) == Some(&snapshot.digest) {
             return Ok(());
         }
         violation("true-state", member, &format!("has a false state for #{}", snapshot.sequence))
@@ -153,10 +172,12 @@ impl ExecutionHistory {
         agreed: &AgreedResult,
     ) -> OracleResult {
         let actual = match self.results.get(&request.digest()) {
-            Some((at, result)) if (*at, result) == (agreed.sequence, &agreed.result) => {
+            Some((sequence, result))
+                if (*sequence, result) == (agreed.sequence, &agreed.result) =>
+            {
                 return Ok(());
             }
-            Some((at, result)) => format!("which got #{at} {}", labels::result(result)),
+            Some((sequence, result)) => format!("which got #{sequence} {}", labels::result(result)),
             None => "which was not executed".into(),
         };
         let (result, request) = (labels::result(&agreed.result), labels::request(request));

@@ -19,7 +19,7 @@ struct SequenceVotes {
     /// The digest that honest members prepared in each view.
     prepared: BTreeMap<View, Hash>,
     /// The prepare votes of honest members.
-    accepted: Vec<(NodeId, PbftVote)>,
+    prepare_votes: Vec<(NodeId, PbftVote)>,
     /// The decision of the earliest view.
     decided: Option<PbftVote>,
     /// The honest members that have signed a checkpoint here, or were about to.
@@ -31,10 +31,10 @@ impl Lemmas {
         let slot = self.slot(&vote);
         match vote.phase {
             VotePhase::Checkpoint => _ = slot.checkpoint_voters.insert(member),
-            VotePhase::Prepare => slot.accepted.push((member, vote)),
+            VotePhase::Prepare => slot.prepare_votes.push((member, vote)),
             _ => return Ok(()),
         }
-        slot.check_decided_stays()
+        slot.check_decision_is_final()
     }
 
     pub(super) fn on_appended(
@@ -42,22 +42,23 @@ impl Lemmas {
         member: NodeId,
         record: &JournalRecord,
         epochs: &EpochChain,
-        liars: &BTreeSet<NodeId>,
+        byzantine_members: &BTreeSet<NodeId>,
     ) -> OracleResult {
         match record {
             JournalRecord::Decided { certificate, .. } => {
                 let (vote, slot) = (certificate.vote, self.slot(&certificate.vote));
                 slot.decided = slot.decided.filter(|known| known.view <= vote.view).or(Some(vote));
-                slot.check_decided_stays()
+                slot.check_decision_is_final()
             }
             JournalRecord::Prepared(prepared) => {
                 self.slot(&prepared.vote).on_prepared(member, prepared.vote)
             }
             JournalRecord::Stable(stable) => {
                 let roster = &epochs.get(stable.vote.epoch).unwrap_or(epochs.current()).roster;
-                let liars = settings::numbers(roster).filter(|it| liars.contains(it)).count();
+                let byzantine_members =
+                    settings::node_ids(roster).filter(|it| byzantine_members.contains(it)).count();
                 let honest = self.slot(&stable.vote).checkpoint_voters.len();
-                if honest + liars >= roster.quorum() {
+                if honest + byzantine_members >= roster.quorum() {
                     return Ok(());
                 }
                 let sequence = stable.vote.sequence;
@@ -77,26 +78,30 @@ impl Lemmas {
 impl SequenceVotes {
     /// Checks that at most one batch is prepared per sequence number and view.
     fn on_prepared(&mut self, member: NodeId, vote: PbftVote) -> OracleResult {
-        let first = *self.prepared.entry(vote.view).or_insert(vote.digest);
-        if first == vote.digest {
+        let first_digest = *self.prepared.entry(vote.view).or_insert(vote.digest);
+        if first_digest == vote.digest {
             return Ok(());
         }
-        let (own, other) = (labels::vote(&vote), labels::short_digest(first));
+        let (own_vote, other_digest) = (labels::vote(&vote), labels::short_digest(first_digest));
         violation(
             "prepared-once",
             member,
-            &format!("has prepared {own}, and another member {other}"),
+            &format!("has prepared {own_vote}, and another member {other_digest}"),
         )
     }
 
     /// Checks that no honest member votes for a different batch in a view after the decision.
-    fn check_decided_stays(&self) -> OracleResult {
+    fn check_decision_is_final(&self) -> OracleResult {
         let Some(decided) = self.decided else { return Ok(()) };
         let differs = |vote: &PbftVote| vote.view > decided.view && vote.digest != decided.digest;
-        let Some((member, vote)) = self.accepted.iter().find(|(_, vote)| differs(vote)) else {
+        let Some((member, vote)) = self.prepare_votes.iter().find(|(_, vote)| differs(vote)) else {
             return Ok(());
         };
-        let (own, decided) = (labels::vote(vote), labels::vote(&decided));
-        violation("decided-stays", *member, &format!("accepts {own}, though {decided} is decided"))
+        let (own_vote, decided) = (labels::vote(vote), labels::vote(&decided));
+        violation(
+            "decided-stays",
+            *member,
+            &format!("accepts {own_vote}, though {decided} is decided"),
+        )
     }
 }

@@ -16,18 +16,18 @@ use crate::byzantine::{labels, settings};
 type VoteSlot = (Epoch, u8, Sequence, View);
 
 pub(super) struct VoteChecker {
-    number: NodeId,
+    node_id: NodeId,
     id: MemberId,
     window: u64,
     /// The votes that the member would recover from its durable records.
-    durable: BTreeSet<(VoteSlot, Hash)>,
+    durable_votes: BTreeSet<(VoteSlot, Hash)>,
     durable_epoch: Epoch,
     /// The batches whose decisions are durable.
-    decided: BTreeSet<Sequence>,
-    snapshot: Sequence,
-    sent: BTreeMap<VoteSlot, Hash>,
+    durable_decisions: BTreeSet<Sequence>,
+    snapshot_sequence: Sequence,
+    sent_votes: BTreeMap<VoteSlot, Hash>,
     /// The newest view in which it has sent a vote.
-    voted_in: (Epoch, View),
+    last_voted_view: (Epoch, View),
     status: PbftStatus,
 }
 
@@ -36,17 +36,17 @@ fn vote_slot(vote: &PbftVote) -> VoteSlot {
 }
 
 impl VoteChecker {
-    pub(super) fn new(number: NodeId, window: u64) -> Self {
+    pub(super) fn new(node_id: NodeId, window: u64) -> Self {
         Self {
-            number,
-            id: settings::id(number),
+            node_id,
+            id: settings::member_id(node_id),
             window,
-            durable: BTreeSet::new(),
+            durable_votes: BTreeSet::new(),
             durable_epoch: Epoch::ZERO,
-            decided: BTreeSet::new(),
-            snapshot: Sequence::ZERO,
-            sent: BTreeMap::new(),
-            voted_in: (Epoch::ZERO, View::ZERO),
+            durable_decisions: BTreeSet::new(),
+            snapshot_sequence: Sequence::ZERO,
+            sent_votes: BTreeMap::new(),
+            last_voted_view: (Epoch::ZERO, View::ZERO),
             status: PbftStatus::default(),
         }
     }
@@ -57,7 +57,7 @@ impl VoteChecker {
 
     /// Checks that a restart loses a view only if the member sent no vote in it.
     pub(super) fn on_started(&mut self, status: &PbftStatus) -> OracleResult {
-        (self.status.epoch, self.status.view) = self.voted_in;
+        (self.status.epoch, self.status.view) = self.last_voted_view;
         self.on_stepped(status)
     }
 
@@ -67,15 +67,15 @@ impl VoteChecker {
     }
 
     pub(super) fn on_snapshot_saved(&mut self, snapshot: Sequence) {
-        self.snapshot = self.snapshot.max(snapshot);
+        self.snapshot_sequence = self.snapshot_sequence.max(snapshot);
     }
 
     pub(super) fn on_durable(&mut self, record: &JournalRecord) {
-        let mut add = |vote: PbftVote| self.durable.insert((vote_slot(&vote), vote.digest));
+        let mut add = |vote: PbftVote| self.durable_votes.insert((vote_slot(&vote), vote.digest));
         match record {
             JournalRecord::Accepted { proposal, .. } => _ = add(proposal.vote),
             JournalRecord::Decided { certificate, .. } => {
-                self.decided.insert(certificate.vote.sequence);
+                self.durable_decisions.insert(certificate.vote.sequence);
             }
             JournalRecord::Handover(handover) => {
                 self.durable_epoch = self.durable_epoch.max(handover.certificate.vote.epoch.next());
@@ -103,14 +103,14 @@ impl VoteChecker {
             PbftMessage::ViewChange(change) => &change.signed,
             _ => return Ok(None),
         };
-        let SignedVote { vote, voter: by, .. } = *signed;
-        if by != self.id || !self.record(&vote)? {
+        let SignedVote { vote, voter, .. } = *signed;
+        if voter != self.id || !self.record(&vote)? {
             return Ok(None);
         }
         self.check_durable(&vote)?;
         if vote.phase != VotePhase::Checkpoint {
-            let before = std::mem::replace(&mut self.voted_in, (vote.epoch, vote.view));
-            self.check_monotonic(before, self.voted_in)?;
+            let before = std::mem::replace(&mut self.last_voted_view, (vote.epoch, vote.view));
+            self.check_monotonic(before, self.last_voted_view)?;
         }
         match message {
             PbftMessage::ViewChange(change) => self.check_view_change(change)?,
@@ -122,11 +122,11 @@ impl VoteChecker {
 
     /// Records a sent vote. Returns whether it is new.
     fn record(&mut self, vote: &PbftVote) -> Result<bool, Violation> {
-        match self.sent.insert(vote_slot(vote), vote.digest) {
+        match self.sent_votes.insert(vote_slot(vote), vote.digest) {
             Some(before) if before != vote.digest => {
                 let message =
                     format!("signs {} after {}", vote_label(vote), labels::short_digest(before));
-                violation("contradiction", self.number, &message).map(|()| false)
+                violation("contradiction", self.node_id, &message).map(|()| false)
             }
             before => Ok(before.is_none()),
         }
@@ -135,17 +135,18 @@ impl VoteChecker {
     fn check_durable(&self, vote: &PbftVote) -> OracleResult {
         let is_durable = match vote.phase {
             VotePhase::Checkpoint => {
-                let mut beyond = self.snapshot.next().get()..=vote.sequence.get();
-                beyond.all(|sequence| self.decided.contains(&Sequence::new(sequence)))
+                let mut since_snapshot = self.snapshot_sequence.next().get()..=vote.sequence.get();
+                since_snapshot
+                    .all(|sequence| self.durable_decisions.contains(&Sequence::new(sequence)))
             }
-            _ => self.durable.contains(&(vote_slot(vote), vote.digest)),
+            _ => self.durable_votes.contains(&(vote_slot(vote), vote.digest)),
         };
         if is_durable {
             return Ok(());
         }
         violation(
             "durability",
-            self.number,
+            self.node_id,
             &format!("sends {} before it is durable", vote_label(vote)),
         )
     }
@@ -155,7 +156,7 @@ impl VoteChecker {
             return Ok(());
         }
         let message = format!("is back in e{} v{} after e{} v{}", now.0, now.1, before.0, before.1);
-        violation("monotone", self.number, &message)
+        violation("monotone", self.node_id, &message)
     }
 
     /// Checks the high watermark: a member may execute beyond its window, but not vote on the order
@@ -165,7 +166,7 @@ impl VoteChecker {
         if vote.phase == VotePhase::Checkpoint || vote.sequence <= high {
             return Ok(());
         }
-        violation("watermarks", self.number, &format!("sends {} above #{high}", vote_label(vote)))
+        violation("watermarks", self.node_id, &format!("sends {} above #{high}", vote_label(vote)))
     }
 
     /// Checks that a view change has a certificate for each commit vote above its checkpoint
@@ -173,14 +174,15 @@ impl VoteChecker {
     fn check_view_change(&self, change: &ViewChange) -> OracleResult {
         let (epoch, commit) = (change.signed.vote.epoch, VotePhase::Commit as u8);
         let low = change.stable.as_ref().map_or(Sequence::ZERO, |stable| stable.vote.sequence);
-        let commits = self.sent.range((epoch, commit, low.next(), View::ZERO)..).map(|it| *it.0);
+        let commits =
+            self.sent_votes.range((epoch, commit, low.next(), View::ZERO)..).map(|it| *it.0);
         for (_, _, sequence, view) in commits.take_while(|it| (it.0, it.1) == (epoch, commit)) {
             let covers =
                 |it: &QuorumCertificate| it.vote.sequence == sequence && it.vote.view >= view;
             if !change.prepared.iter().any(covers) {
                 let message =
                     format!("sends a view change that omits its commit of v{view} #{sequence}");
-                return violation("view-change", self.number, &message);
+                return violation("view-change", self.node_id, &message);
             }
         }
         Ok(())

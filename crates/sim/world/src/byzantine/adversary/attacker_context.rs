@@ -13,7 +13,7 @@ use crate::byzantine::host::PbftHost;
 use crate::byzantine::settings;
 use crate::keyed_rng::RngDomain;
 
-pub(super) struct LiarContext<'a, 'r> {
+pub(super) struct AttackerContext<'a, 'r> {
     pub(super) ctx: &'a mut PbftSimContext<'r>,
     pub(super) host: &'a PbftHost,
     pub(super) pbft: &'a Pbft,
@@ -24,9 +24,9 @@ pub(super) struct LiarContext<'a, 'r> {
     pub(super) delay_us: u64,
 }
 
-impl LiarContext<'_, '_> {
+impl AttackerContext<'_, '_> {
     pub(super) fn id(&self) -> MemberId {
-        settings::id(self.host.number)
+        settings::member_id(self.host.node_id)
     }
 
     pub(super) fn wall(&self) -> Time {
@@ -51,11 +51,15 @@ impl LiarContext<'_, '_> {
 
     /// Builds a certificate signed only by liars. With `is_padded`, signatures are repeated to
     /// reach the quorum size.
-    pub(super) fn own_certificate(&self, vote: PbftVote, is_padded: bool) -> QuorumCertificate {
-        let own = self.coalition.sign_all(self.committee, vote);
-        let count = if is_padded { self.committee.roster.quorum() } else { own.len() };
+    pub(super) fn coalition_certificate(
+        &self,
+        vote: PbftVote,
+        is_padded: bool,
+    ) -> QuorumCertificate {
+        let votes = self.coalition.sign_all(self.committee, vote);
+        let count = if is_padded { self.committee.roster.quorum() } else { votes.len() };
         let mut signatures: Vec<_> =
-            own.iter().cycle().take(count).map(|it| (it.voter, it.signature)).collect();
+            votes.iter().cycle().take(count).map(|it| (it.voter, it.signature)).collect();
         signatures.sort_unstable();
         QuorumCertificate { vote, signatures }
     }
@@ -72,21 +76,21 @@ impl LiarContext<'_, '_> {
 
     /// Returns a number below `count`. For a given `subject`, it is the same for all liars and
     /// recipients.
-    pub(super) fn shared_choice(&self, subject: u64, count: u64) -> u64 {
+    pub(super) fn coalition_strategy(&self, subject: u64, count: u64) -> u64 {
         self.ctx.rngs.number(RngDomain::Lie, count, subject) % count
     }
 
-    pub(super) fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
-        from.get(self.rng.below(from.len().max(1) as u64) as usize).cloned()
+    pub(super) fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        items.get(self.rng.below(items.len().max(1) as u64) as usize).cloned()
     }
 
-    pub(super) fn honest(&self) -> Vec<NodeId> {
-        let members = settings::numbers(&self.committee.roster);
-        members.filter(|member| !self.coalition.includes(settings::id(*member))).collect()
+    pub(super) fn honest_members(&self) -> Vec<NodeId> {
+        let members = settings::node_ids(&self.committee.roster);
+        members.filter(|member| !self.coalition.includes(settings::member_id(*member))).collect()
     }
 
-    pub(super) fn victim(&mut self) -> Option<NodeId> {
-        self.pick(&self.honest())
+    pub(super) fn pick_honest_member(&mut self) -> Option<NodeId> {
+        self.pick(&self.honest_members())
     }
 
     pub(super) fn send(&mut self, to: NodeId, message: PbftMessage) {
@@ -94,7 +98,7 @@ impl LiarContext<'_, '_> {
     }
 
     pub(super) fn send_packet(&mut self, to: NodeId, packet: PbftPacket) {
-        self.ctx.send_as((self.host.number, self.host.copy), to, packet, self.delay_us);
+        self.ctx.send_as((self.host.node_id, self.host.side), to, packet, self.delay_us);
     }
 }
 
