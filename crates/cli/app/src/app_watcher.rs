@@ -33,10 +33,10 @@ const LISTED_MAX: usize = 20;
 const FAILURES_MAX: u32 = 3;
 
 /// The delay before a restart or stop prints its pending services.
-const SLOW_WAIT: Duration = Duration::from_secs(3);
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 /// The delay before a start prints its pending services.
-const SLOW_START: Duration = Duration::from_secs(5);
+const START_NOTICE_DELAY: Duration = Duration::from_secs(5);
 
 /// The time to wait for a new daemon after the current one exits.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -227,17 +227,17 @@ impl AppWatcher {
     ) -> Result<WaitOutcome> {
         let timeout = deadline.elapsed();
         tokio::pin!(timeout);
-        let slow_timer = tokio::time::sleep(SLOW_START);
-        tokio::pin!(slow_timer);
-        let mut is_explained = self.display.redraws();
+        let notice_timer = tokio::time::sleep(START_NOTICE_DELAY);
+        tokio::pin!(notice_timer);
+        let mut pending_shown = self.display.redraws();
         let mut last_status: Option<AppStatus> = None;
         let mut failing = BTreeSet::new();
         loop {
             tokio::select! {
                 biased;
                 () = interrupts.next() => return Ok(WaitOutcome::Interrupted),
-                () = &mut slow_timer, if !is_explained => {
-                    is_explained = true;
+                () = &mut notice_timer, if !pending_shown => {
+                    pending_shown = true;
                     let pending = last_status.as_ref().map(|status| format_pending(status, |_| true));
                     self.terminal.info(&format!("still starting:{}", pending.unwrap_or_default()));
                 }
@@ -392,17 +392,17 @@ impl AppWatcher {
     ) -> Result<WaitOutcome> {
         let timeout = deadline.elapsed();
         tokio::pin!(timeout);
-        let mut is_explained = false;
-        let slow_timer = tokio::time::sleep(SLOW_WAIT);
-        tokio::pin!(slow_timer);
+        let mut pending_shown = false;
+        let notice_timer = tokio::time::sleep(WAIT_NOTICE_DELAY);
+        tokio::pin!(notice_timer);
         let is_selected = |name: &str| services.iter().any(|service| service == name);
         let mut last_status: Option<AppStatus> = None;
         loop {
             tokio::select! {
                 biased;
                 () = interrupts.next() => return Ok(WaitOutcome::Interrupted),
-                () = &mut slow_timer, if !is_explained => {
-                    is_explained = true;
+                () = &mut notice_timer, if !pending_shown => {
+                    pending_shown = true;
                     let pending = last_status.as_ref().map(|status| format_pending(status, is_selected));
                     self.terminal.info(&format!("still waiting:{}", pending.unwrap_or_default()));
                 }
@@ -471,8 +471,8 @@ impl AppWatcher {
         message: &str,
         hint: &str,
     ) -> Result<Failure> {
-        let tally = PendingServices::from_status(status);
-        for (service, _) in &tally.services {
+        let pending_services = PendingServices::from_status(status);
+        for (service, _) in &pending_services.services {
             let listed = status.services.iter().find(|listed| listed.name == *service);
             let reports = listed.map_or(&[][..], |listed| &listed.instances);
             if reports.iter().any(|report| self.reported_failures.contains(&report.instance.id)) {
@@ -621,8 +621,8 @@ fn is_retryable_task(status: &AppStatus, name: &str) -> bool {
         return false;
     };
     let is_permanent = |report: &InstanceReport| {
-        let Instance { not_before_ms, previous_exit: previous, .. } = &report.instance;
-        let cause = previous.as_ref().map(|exit| &exit.cause);
+        let Instance { not_before_ms, previous_exit, .. } = &report.instance;
+        let cause = previous_exit.as_ref().map(|exit| &exit.cause);
         *not_before_ms == NEVER_MS || matches!(cause, Some(ExitCause::StartFailed(_)))
     };
     service.kind == Kind::Task && !service.instances.iter().any(is_permanent)

@@ -19,36 +19,36 @@ const SYSTEM_VARIABLES: [&str; 10] =
 /// Returns this process's environment plus the manifest's env files. Prints every unset variable
 /// before it fails.
 pub(crate) fn collect(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
-    let mut caller = from_process();
+    let mut caller_env = from_process();
     let names = referenced_variables(app);
     let has_files = app.services.values().any(|service| !service.env_files.is_empty());
     if !names.is_empty() || has_files {
-        caller.dotenv = read_dotenv(app, &caller.environment)?;
+        caller_env.dotenv = read_dotenv(app, &caller_env.environment)?;
     }
-    add_env_files(app, &mut caller, terminal)?;
+    add_env_files(app, &mut caller_env, terminal)?;
     // Do not store `.env` values that no service refers to.
-    caller.dotenv.retain(|name, _| names.contains(name));
-    reject_unset(app, &caller, terminal, |name| {
+    caller_env.dotenv.retain(|name, _| names.contains(name));
+    reject_unset(app, &caller_env, terminal, |name| {
         format!(
             "run `{name}=... synod up`, write {name}=... into .env beside the manifest, or give \
              a default with ${{env.{name}:-...}}"
         )
     })?;
-    Ok(caller)
+    Ok(caller_env)
 }
 
 /// Like [`collect`], but ignores `.env` and inherits only [`SYSTEM_VARIABLES`].
 pub(crate) fn collect_isolated(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
-    let mut caller = from_process();
-    caller.environment.retain(|name, _| SYSTEM_VARIABLES.contains(&name.as_str()));
-    add_env_files(app, &mut caller, terminal)?;
-    reject_unset(app, &caller, terminal, |name| {
+    let mut caller_env = from_process();
+    caller_env.environment.retain(|name, _| SYSTEM_VARIABLES.contains(&name.as_str()));
+    add_env_files(app, &mut caller_env, terminal)?;
+    reject_unset(app, &caller_env, terminal, |name| {
         format!(
             "a rehearsal ignores the shell's variables and .env: override the setting that uses \
              {name} in [profile.rehearse], or give a default with ${{env.{name}:-...}}"
         )
     })?;
-    Ok(caller)
+    Ok(caller_env)
 }
 
 fn from_process() -> SuppliedEnvironment {
@@ -61,10 +61,14 @@ fn from_process() -> SuppliedEnvironment {
     SuppliedEnvironment { environment, open_files, umask, ..SuppliedEnvironment::default() }
 }
 
-fn add_env_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Terminal) -> Result<()> {
+fn add_env_files(
+    app: &App,
+    caller_env: &mut SuppliedEnvironment,
+    terminal: &Terminal,
+) -> Result<()> {
     for service in app.services.values().filter(|service| !service.env_files.is_empty()) {
-        let added = read_env_files(service, caller)?;
-        if service.ports.is_empty() && added.contains_key("PORT") {
+        let file_variables = read_env_files(service, caller_env)?;
+        if service.ports.is_empty() && file_variables.contains_key("PORT") {
             let name = &service.name;
             terminal.info(&format!(
                 "service.{name}.env_file: PORT is ignored, because Synod assigns ports; write \
@@ -72,7 +76,7 @@ fn add_env_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Termina
                  yourself"
             ));
         }
-        caller.env_files.insert(service.name.clone(), added);
+        caller_env.env_files.insert(service.name.clone(), file_variables);
     }
     Ok(())
 }
@@ -99,19 +103,19 @@ fn read_dotenv(app: &App, environment: &Variables) -> Result<Variables> {
 }
 
 /// Reads a service's `env_file` entries in order.
-fn read_env_files(service: &Service, caller: &SuppliedEnvironment) -> Result<Variables> {
+fn read_env_files(service: &Service, caller_env: &SuppliedEnvironment) -> Result<Variables> {
     let mut merged = Variables::new();
     for path in &service.env_files {
         let key = format!("service.{}.env_file", service.name);
         let text = fs::read(path).map_err(|error| read_error(&key, path, &error))?;
         let lookup_outer = |name: &str| {
-            let earlier = merged.get(name).or_else(|| caller.environment.get(name));
-            earlier.or_else(|| caller.dotenv.get(name)).cloned()
+            let earlier = merged.get(name).or_else(|| caller_env.environment.get(name));
+            earlier.or_else(|| caller_env.dotenv.get(name)).cloned()
         };
-        let added = parse(path, text, &|current, name| {
+        let file_variables = parse(path, text, &|current, name| {
             current.get(name).cloned().or_else(|| lookup_outer(name))
         })?;
-        merged.extend(added);
+        merged.extend(file_variables);
     }
     Ok(merged)
 }
@@ -143,13 +147,14 @@ fn read_error(key: &str, path: &Path, error: &io::Error) -> Failure {
 /// Fails if services refer to unset variables, after printing each one.
 fn reject_unset(
     app: &App,
-    caller: &SuppliedEnvironment,
+    caller_env: &SuppliedEnvironment,
     terminal: &Terminal,
     remedy: impl Fn(&str) -> String,
 ) -> Result<()> {
     let mut unset = BTreeSet::new();
     for service in app.services.values() {
-        let missing = references(service).filter(|reference| caller.value(*reference).is_none());
+        let missing =
+            references(service).filter(|reference| caller_env.value(*reference).is_none());
         unset.extend(missing.map(|reference| (service.name.as_str(), reference.name)));
     }
     for (service, name) in &unset {

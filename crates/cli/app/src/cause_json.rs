@@ -21,11 +21,11 @@ struct ReasonJson<'a> {
 }
 
 pub(crate) fn cause_to_json(cause: &Cause) -> CauseJson<'_> {
-    let Cause { app, service, rule, problem: wrong, reasons, remedy } = cause;
+    let Cause { app, service, rule, problem, reasons, remedy } = cause;
     let reasons = reasons.iter().map(|Reason { text, at_ms, command }| ReasonJson {
         text,
         at_ms: *at_ms,
         command: command.as_deref(),
     });
-    CauseJson { app, service, rule, wrong, why: reasons.collect(), remedy }
+    CauseJson { app, service, rule, wrong: problem, why: reasons.collect(), remedy }
 }

@@ -30,11 +30,12 @@ pub(crate) async fn run(
     command.kill_on_drop(true);
     // To read from the terminal, the command must stay in the foreground process group, where it
     // also receives Ctrl-C.
-    let has_group = !std::io::stdin().is_terminal();
-    if has_group {
+    let has_own_group = !std::io::stdin().is_terminal();
+    if has_own_group {
         command.process_group(0);
     }
-    let mut term = signal(SignalKind::terminate()).context("failed to install a signal handler")?;
+    let mut sigterm =
+        signal(SignalKind::terminate()).context("failed to install a signal handler")?;
     watchdog.register(command.as_std_mut())?;
     let mut child = command.spawn().with_context(|| format!("cannot run {program}"))?;
     let pid = child.id().expect("child is not reaped yet");
@@ -46,17 +47,17 @@ pub(crate) async fn run(
         }
     }
     terminal.info(&format!("stopping {program}; Ctrl-C again kills it"));
-    if has_group {
+    if has_own_group {
         signal_group(pid, Signal::TERM)?;
         watchdog.mark_signaled();
-    } else if term.recv().now_or_never().is_some() {
+    } else if sigterm.recv().now_or_never().is_some() {
         // Unlike Ctrl-C, SIGTERM reached only this process, so forward it.
         Process::find(pid).map(|process| process.signal(Signal::TERM)).transpose()?;
         watchdog.mark_signaled();
     }
     let exited = async {
         let _ = child.wait().await;
-        if has_group {
+        if has_own_group {
             wait_until_empty(pid).await;
         }
     };
@@ -66,7 +67,7 @@ pub(crate) async fn run(
         () = exited => {}
         () = tokio::time::sleep(GRACE_PERIOD) => {}
     }
-    if has_group {
+    if has_own_group {
         // Also kill the command's remaining descendants.
         signal_group(pid, Signal::KILL)?;
     }

@@ -1,6 +1,6 @@
 //! `synod console`.
 
-mod quorum;
+mod pbft;
 
 use std::env;
 use std::path::PathBuf;
@@ -49,7 +49,7 @@ pub fn run(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
     if let Some(roster) = args.roster.as_deref().filter(|_| !args.revoke) {
-        return quorum::run(session, args, roster).await;
+        return pbft::run(session, args, roster).await;
     }
     let CliSession { data_dir, terminal } = session;
     let client = AdminClient::new(&data_dir.socket());

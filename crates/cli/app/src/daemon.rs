@@ -157,9 +157,9 @@ async fn stop(session: &CliSession) -> Result<Exit> {
             return Ok(Exit::Success);
         }
     }
-    let daemon = LockFile::holder(&session.data_dir.lock())?;
+    let lock_holder = LockFile::holder(&session.data_dir.lock())?;
     ignore_gone(client.shutdown().await)?;
-    launch::wait_until_gone(&session.data_dir, daemon).await?;
+    launch::wait_until_gone(&session.data_dir, lock_holder).await?;
     session.terminal.info("the daemon has stopped; instances keep running");
     Ok(Exit::Success)
 }

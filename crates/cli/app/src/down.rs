@@ -330,7 +330,7 @@ fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
         Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.clone())),
         // An invalid manifest's path matches no app, so the error below lists the running ones.
         None => LocalManifest::find()
-            .map(|own| own.app.unwrap_or_else(|| own.file.display().to_string())),
+            .map(|manifest| manifest.app.unwrap_or_else(|| manifest.file.display().to_string())),
     };
     match (requested, running.as_slice()) {
         (_, []) => Err(Failure::new(FailureKind::NotFound, "no app has instances here").into()),

@@ -1,6 +1,6 @@
 //! `synod init`: generates a manifest.
 
-mod directory;
+mod project_dir;
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -15,9 +15,9 @@ use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, Terminal, Tone};
 
-use directory::ProjectDir;
+use project_dir::ProjectDir;
 
-const EXAMPLE: [(&str, &str); 3] = [
+const EXAMPLE_FILES: [(&str, &str); 3] = [
     ("api/main.py", include_str!("../../../../examples/hello/api/main.py")),
     ("web/main.py", include_str!("../../../../examples/hello/web/main.py")),
     (NAME, include_str!("../../../../examples/hello/app.toml")),
@@ -55,7 +55,7 @@ pub struct InitArgs {
 pub fn run(session: &CliSession, args: &InitArgs) -> Result<Exit> {
     let terminal = &session.terminal;
     if args.example {
-        write_files(args, &EXAMPLE)?;
+        write_files(args, &EXAMPLE_FILES)?;
         terminal.info("wrote app.toml, api/main.py and web/main.py");
         terminal.info(&format!("next: {}", up_command(&args.dir)));
         return Ok(Exit::Success);
@@ -135,10 +135,10 @@ fn print_report(terminal: &Terminal, import: &ImportedManifest) {
         return;
     }
     terminal.info(&format!("\nto do ({}):", import.issues.len()));
-    for obstacle in &import.issues {
-        let subject = terminal.paint(Tone::Bold, &format!("{}:", obstacle.subject));
-        terminal.info(&format!("  {subject} {}", obstacle.problem));
-        terminal.info(&format!("      {}", terminal.paint(Tone::Dim, &obstacle.remedy)));
+    for issue in &import.issues {
+        let subject = terminal.paint(Tone::Bold, &format!("{}:", issue.subject));
+        terminal.info(&format!("  {subject} {}", issue.problem));
+        terminal.info(&format!("      {}", terminal.paint(Tone::Dim, &issue.remedy)));
     }
     terminal.info("");
 }

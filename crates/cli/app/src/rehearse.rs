@@ -110,11 +110,11 @@ struct PreparedApp {
     app: App,
     load: LoadSource,
     caller_env: SuppliedEnvironment,
-    spared: BTreeSet<String>,
-    copy: DataCopy,
+    spared_targets: BTreeSet<String>,
+    data_copy: DataCopy,
     /// The network of the sandbox, if there is a sandbox.
     network: Option<NetworkMode>,
-    hidden: BTreeSet<PathBuf>,
+    hidden_dirs: BTreeSet<PathBuf>,
     /// The directories that the running app uses.
     live_dirs: Vec<PathBuf>,
 }
@@ -122,17 +122,26 @@ struct PreparedApp {
 pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
     let faults = select_faults(args)?;
     let (prepared, mut interrupts) = block_on(prepare(session, args))?;
-    let PreparedApp { scratch, app, load, caller_env, spared, copy, network, hidden, live_dirs } =
-        &prepared;
+    let PreparedApp {
+        scratch,
+        app,
+        load,
+        caller_env,
+        spared_targets,
+        data_copy,
+        network,
+        hidden_dirs,
+        live_dirs,
+    } = &prepared;
     // Between the two runtimes the process has one thread, which a user namespace requires.
-    let sandbox = network.map(|network| Sandbox::enter(network, hidden)).transpose()?;
-    let mut allowed = args.allow.clone();
-    let mut unwatched = vec![session.data_dir.path().to_owned(), scratch.path().to_owned()];
+    let sandbox = network.map(|network| Sandbox::enter(network, hidden_dirs)).transpose()?;
+    let mut allow_list = args.allow.clone();
+    let mut unwatched_dirs = vec![session.data_dir.path().to_owned(), scratch.path().to_owned()];
     if sandbox.is_some() {
         // Inside the sandbox, these paths resolve to the copy.
-        for (real, _) in copy.copies().filter(|(real, _)| real.is_dir()) {
-            allowed.push(real.to_string_lossy().into_owned());
-            unwatched.push(real.to_owned());
+        for (real, _) in data_copy.copies().filter(|(real, _)| real.is_dir()) {
+            allow_list.push(real.to_string_lossy().into_owned());
+            unwatched_dirs.push(real.to_owned());
         }
     } else {
         for directory in live_dirs {
@@ -140,20 +149,20 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
                 "warning: the running app uses {}, so the rehearsal cannot watch it for changes",
                 directory.display()
             ));
-            unwatched.push(directory.clone());
+            unwatched_dirs.push(directory.clone());
         }
     }
     let runner = SeedRunner {
         scratch,
-        copy,
+        copy: data_copy,
         sandbox: sandbox.as_ref(),
         app,
         caller_env,
-        allowed: &allowed,
-        files: &UserFiles::new(app, &unwatched, &allowed),
+        allow_list: &allow_list,
+        files: &UserFiles::new(app, &unwatched_dirs, &allow_list),
         load,
-        spared,
-        wait: args.wait,
+        spared_targets,
+        wait_timeout: args.wait,
         store: args.members.map_or(StoreChoice::Embedded, StoreChoice::Members),
     };
     let search = SeedSearch { session, args, faults: &faults, runner: &runner };
@@ -186,36 +195,56 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     let caller_env = caller_env::collect_isolated(&app, &session.terminal)?;
     let needs_network =
         check_external_addresses(session, args, &app, &caller_env.env_files, scratch.path())?;
-    let spared = spared_targets(args, &app)?;
+    let spared_targets = resolve_spared_targets(args, &app)?;
     let network = args.sandbox.choose(needs_network, &session.terminal)?;
-    let real = RealApp::find(&app, &session.data_dir).await?;
-    let mut copy = DataCopy::new(scratch.path(), &app, scratch.session().data_dir.path());
-    let (hidden, copied) =
-        (sandbox::hidden_directories(&real, &app, &copy, &args.allow)?, copy.directories());
-    let mut exposed = &copied | &real.data_dirs;
+    let real_app = RealApp::find(&app, &session.data_dir).await?;
+    let mut data_copy = DataCopy::new(scratch.path(), &app, scratch.session().data_dir.path());
+    let (hidden_dirs, copied_dirs) = (
+        sandbox::hidden_directories(&real_app, &app, &data_copy, &args.allow)?,
+        data_copy.directories(),
+    );
+    let mut exposed_dirs = &copied_dirs | &real_app.data_dirs;
     if network.is_some() {
         // A mount needs an existing directory.
-        exposed.retain(|dir| !(hidden.contains(dir) || copied.contains(dir) && dir.is_dir()));
+        exposed_dirs.retain(|dir| {
+            !(hidden_dirs.contains(dir) || copied_dirs.contains(dir) && dir.is_dir())
+        });
     }
-    synod_isolation::check_references(&app, &caller_env, &exposed, &args.allow)?;
-    real.check_builds(&app, &args.allow)?;
+    synod_isolation::check_references(&app, &caller_env, &exposed_dirs, &args.allow)?;
+    real_app.check_builds(&app, &args.allow)?;
     if network != Some(NetworkMode::Private) {
-        real.check_ports(&app, &args.allow)?;
+        real_app.check_ports(&app, &args.allow)?;
     }
-    let (terminal, changed) = (&session.terminal, BuildPolicy::IfChanged);
+    let (terminal, build_policy) = (&session.terminal, BuildPolicy::IfChanged);
     // Build in the real data directory, so that `synod up` reuses the builds.
     let build_lock =
         builds::AppLock::acquire(&app, &session.data_dir, terminal, &mut interrupts).await?;
     drop(
-        builds::build_all(&app, &build_lock, &session.data_dir, changed, terminal, &mut interrupts)
-            .await?,
+        builds::build_all(
+            &app,
+            &build_lock,
+            &session.data_dir,
+            build_policy,
+            terminal,
+            &mut interrupts,
+        )
+        .await?,
     );
     drop(build_lock);
-    let live_dirs = live_data::save(session, args, &app.name, &mut copy).await?;
-    copy.redirect(&mut app);
+    let live_dirs = live_data::save(session, args, &app.name, &mut data_copy).await?;
+    data_copy.redirect(&mut app);
     synod_isolation::set_daemon(&mut app, &scratch.session().data_dir);
-    let prepared =
-        PreparedApp { scratch, app, load, caller_env, spared, copy, network, hidden, live_dirs };
+    let prepared = PreparedApp {
+        scratch,
+        app,
+        load,
+        caller_env,
+        spared_targets,
+        data_copy,
+        network,
+        hidden_dirs,
+        live_dirs,
+    };
     Ok((prepared, interrupts))
 }
 
@@ -266,8 +295,8 @@ fn check_external_addresses(
 
 /// Returns the services that must not be killed, and their routes. Validates `--spare` and
 /// `--only`.
-fn spared_targets(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
-    let mut spared: BTreeSet<String> = args.spare.iter().cloned().collect();
+fn resolve_spared_targets(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
+    let mut spared_targets: BTreeSet<String> = args.spare.iter().cloned().collect();
     let services: Vec<&str> = app.services.keys().map(String::as_str).collect();
     let routes = || app.routes.keys().map(String::as_str);
     let ensure_known = |flag: &str, names: &[String], known: &[&str]| {
@@ -283,6 +312,6 @@ fn spared_targets(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
     ensure_known("--only", args.only.as_slice(), &targets)?;
     let is_spared = |target: &synod_spec::RouteTarget| args.spare.contains(&target.service);
     let routes = app.routes.values().filter(|route| route.to.iter().any(is_spared));
-    spared.extend(routes.map(|route| route.name.clone()));
-    Ok(spared)
+    spared_targets.extend(routes.map(|route| route.name.clone()));
+    Ok(spared_targets)
 }

@@ -130,11 +130,11 @@ pub(crate) async fn transition(
                 session.terminal.info(&message);
             }
         }
-        let files = applied.and_then(|app| current_files(session, &app));
+        let digests = applied.and_then(|app| current_digests(session, &app));
         for service in services {
             match goal {
                 ServiceGoal::Replaced => {
-                    client.app(app).restart_service(service, files.as_ref()).await?
+                    client.app(app).restart_service(service, digests.as_ref()).await?
                 }
                 ServiceGoal::Stopped => client.app(app).stop_service(service).await?,
             }
@@ -171,7 +171,7 @@ pub(crate) async fn transition(
 }
 
 /// Returns the files that services run from now, so that the next `up` does not replace them again.
-fn current_files(session: &CliSession, app: &App) -> Option<RestartBody> {
+fn current_digests(session: &CliSession, app: &App) -> Option<RestartBody> {
     let builds = builds::digests(app).ok()?;
     Some(RestartBody { builds, sources: sources::find(app, &session.data_dir).sources })
 }

@@ -1,8 +1,8 @@
 //! `synod up`.
 
-mod crashed;
 mod plan;
 mod reload;
+mod stale_restarts;
 mod submit;
 
 use std::collections::BTreeMap;
@@ -126,7 +126,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let mut logs_since = Timestamp::now();
     // Take the baseline before building, to detect files that are saved during the build.
     let baseline = reload::FileBaseline::new(session, args, &app);
-    let started = start_or_update(
+    let applied = start_or_update(
         session,
         app.clone(),
         build_lock,
@@ -136,7 +136,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         &mut interrupts,
     )
     .await?;
-    let AppliedApp { client, sources, .. } = started;
+    let AppliedApp { client, sources, .. } = applied;
     crate::console::print_app_link(&client, &name, &session.terminal).await;
     let Some(mut watcher) = watch_app(session, &client, &name).await? else {
         return Ok(if args.detach { Exit::Failed } else { Exit::Success });
@@ -262,12 +262,13 @@ async fn apply(
     if selected.services.values().any(|service| service.build.is_some()) {
         check_conflicts(session, &mut request, interrupts).await?;
     }
-    let built =
+    let build_output =
         builds::build_all(selected, &build_lock, data_dir, policy, terminal, interrupts).await?;
-    let found = sources::find(selected, data_dir);
-    found.warnings.iter().for_each(|warning| terminal.info(&format!("warning: {warning}")));
+    let source_scan = sources::find(selected, data_dir);
+    source_scan.warnings.iter().for_each(|warning| terminal.info(&format!("warning: {warning}")));
     let client = launch::ensure(data_dir, terminal).await?;
-    (request.apply.builds, request.apply.sources) = (built.programs.clone(), found.sources.clone());
+    (request.apply.builds, request.apply.sources) =
+        (build_output.programs.clone(), source_scan.sources.clone());
     let reruns = session
         .with_retry(async || rerun_lost_tasks(session, &client, selected, &mut request).await)
         .await?;
@@ -279,10 +280,10 @@ async fn apply(
     let applied = session
         .with_retry(async || submit(session, &client, AdminClient::apply_app, &mut request).await);
     let mut plan = interrupts.defer_during(terminal, applied).await?;
-    crashed::record_reruns(&reruns, &mut plan);
-    crashed::restart_stale(&client, selected, &found.sources, &mut plan).await?;
-    let referenced = caller_env::referenced_variables(&request.apply.app);
-    plan.ignored_variables.retain(|name| !referenced.contains(name));
+    stale_restarts::record_reruns(&reruns, &mut plan);
+    stale_restarts::restart_stale(&client, selected, &source_scan.sources, &mut plan).await?;
+    let referenced_variables = caller_env::referenced_variables(&request.apply.app);
+    plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
     terminal.info(&plan.to_string());
     // Listing apps makes the daemon read every instance. Skip it for an empty plan, which rules out
     // a rename.
@@ -290,7 +291,7 @@ async fn apply(
         let warn = async || warn_if_renamed(session, &client, &request.apply.app).await;
         session.with_retry(warn).await?;
     }
-    Ok(AppliedApp { client, sources: found.sources, is_unchanged: plan.is_empty() })
+    Ok(AppliedApp { client, sources: source_scan.sources, is_unchanged: plan.is_empty() })
 }
 
 /// Reruns the tasks whose data is gone, but only if the daemon would accept the apply.

@@ -13,8 +13,8 @@ use synod_cli_session::CliSession;
 use synod_sys::process::{Process, signal_group};
 use synod_sys::signal::Signal;
 
-const DISARM: &str = "done";
-const SIGNALED: &str = "told";
+const DISARM_LINE: &str = "done";
+const SIGNALED_LINE: &str = "told";
 
 /// A handle to the watchdog process.
 pub(crate) struct Watchdog {
@@ -66,13 +66,13 @@ impl Watchdog {
     /// cleanup.
     pub(crate) fn mark_signaled(&self) {
         // If the watchdog was killed, continue without it.
-        let _ = self.child.stdin.as_ref().map(|mut stdin| writeln!(stdin, "{SIGNALED}"));
+        let _ = self.child.stdin.as_ref().map(|mut stdin| writeln!(stdin, "{SIGNALED_LINE}"));
     }
 
     /// Makes the watchdog exit without acting.
     pub(crate) fn disarm(mut self) {
         // The watchdog may have been killed.
-        let _ = self.child.stdin.take().map(|mut stdin| writeln!(stdin, "{DISARM}"));
+        let _ = self.child.stdin.take().map(|mut stdin| writeln!(stdin, "{DISARM_LINE}"));
         // The watchdog exits immediately, so this does not block for long.
         let _ = self.child.wait();
     }
@@ -84,11 +84,11 @@ pub(crate) fn wait_until_abandoned() -> Result<bool> {
     let mut registered: Option<Process> = None;
     for line in std::io::stdin().lock().lines() {
         let line = line.context("failed to read from the parent process")?;
-        if line == DISARM {
+        if line == DISARM_LINE {
             return Ok(false);
         }
         registered =
-            if line == SIGNALED { None } else { line.parse().ok().and_then(Process::find) };
+            if line == SIGNALED_LINE { None } else { line.parse().ok().and_then(Process::find) };
     }
     if let Some(process) = registered.filter(Process::is_running) {
         // The command leads its own process group, unless it reads from a terminal.

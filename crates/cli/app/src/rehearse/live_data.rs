@@ -41,7 +41,7 @@ pub(super) async fn save(
     let busy = if services.is_empty() {
         live_dirs.clone()
     } else {
-        save_stopped(session, args, &services, copy).await?
+        save_while_stopped(session, args, &services, copy).await?
     };
     let Some(directory) = busy.first() else { return Ok(live_dirs) };
     let message = format!(
@@ -71,21 +71,21 @@ async fn running_services(
 }
 
 /// Stops the services, saves the data and restarts them, even if this process is killed.
-async fn save_stopped(
+async fn save_while_stopped(
     session: &CliSession,
     args: &RehearseArgs,
     services: &[String],
     copy: &mut DataCopy,
 ) -> Result<Vec<PathBuf>> {
-    let timeout = || Some(CommandDeadline::new(args.wait));
+    let deadline = || Some(CommandDeadline::new(args.wait));
     let watchdog = Watchdog::spawn(session, "restart", services)?;
-    let saved = match transition(session, services, ServiceGoal::Stopped, timeout()).await {
+    let saved = match transition(session, services, ServiceGoal::Stopped, deadline()).await {
         Ok(Exit::Interrupted) => {
             Err(Failure::new(FailureKind::Interrupted, "interrupted; nothing was rehearsed").into())
         }
         stopped => stopped.and_then(|_| copy.save(&args.allow)),
     };
-    let restarted = transition(session, services, ServiceGoal::Replaced, timeout()).await;
+    let restarted = transition(session, services, ServiceGoal::Replaced, deadline()).await;
     watchdog.disarm();
     restarted.and(saved)
 }

@@ -89,7 +89,7 @@ impl SeedRun<'_> {
         let session = scratch.session();
         let mut environment = app_server::app_environment(&session.data_dir, &app.name)?;
         environment.extend(self.client.app(&app.name).show_environment().await?);
-        environment.extend(self.detours.environment(app, LOAD));
+        environment.extend(self.proxy_routes.environment(app, LOAD));
         let log = File::options()
             .write(true)
             .create(true)

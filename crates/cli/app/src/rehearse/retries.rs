@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 /// Removes each failed leaf span that repeats an earlier one. Returns how many were removed.
-pub(super) fn fold(trace: &mut Value) -> usize {
+pub(super) fn remove_repeated(trace: &mut Value) -> usize {
     let Some(spans) = trace["spans"].as_array_mut() else { return 0 };
     let parents: BTreeSet<String> =
         spans.iter().map(|span| span["parent_id"].to_string()).collect();
@@ -32,7 +32,7 @@ mod tests {
         let errors = ["", "no ready instance", "no ready instance", "timeout", ""];
         let spans: Vec<Value> = (0..).zip(errors).map(|(id, error)| span(id, error)).collect();
         let mut trace = json!({ "spans": spans });
-        assert_eq!(fold(&mut trace), 1);
+        assert_eq!(remove_repeated(&mut trace), 1);
         assert_eq!(trace["spans"], json!([spans[0], spans[1], spans[3], spans[4]]));
     }
 }

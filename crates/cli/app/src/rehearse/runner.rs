@@ -64,11 +64,11 @@ pub(super) struct SeedRunner<'a> {
     pub(super) app: &'a App,
     pub(super) caller_env: &'a SuppliedEnvironment,
     /// The external resources that the app may use.
-    pub(super) allowed: &'a [String],
+    pub(super) allow_list: &'a [String],
     pub(super) files: &'a UserFiles,
     pub(super) load: &'a LoadSource,
-    pub(super) spared: &'a BTreeSet<String>,
-    pub(super) wait: Duration,
+    pub(super) spared_targets: &'a BTreeSet<String>,
+    pub(super) wait_timeout: Duration,
     pub(super) store: StoreChoice,
 }
 
@@ -76,19 +76,19 @@ pub(super) struct SeedRunner<'a> {
 pub(super) struct SeedRun<'a> {
     pub(super) runner: &'a SeedRunner<'a>,
     pub(super) client: AdminClient,
-    pub(super) detours: ProxyRoutes,
+    pub(super) proxy_routes: ProxyRoutes,
     pub(super) watchdog: Watchdog,
     proxy: FaultProxy,
-    exits: ExitMonitor,
+    exit_monitor: ExitMonitor,
     /// The state of the user's files before the app started.
-    stamps: FileStamps,
+    file_stamps: FileStamps,
 }
 
 /// The recorded calls, the findings, and a description of unfinished work.
 type RunObservations = (Vec<RecordedCall>, Vec<RehearsalFinding>, Option<String>);
 
 pub(super) struct SeedResult {
-    pub(super) case: RehearsalReport,
+    pub(super) report: RehearsalReport,
     /// The trace of the most relevant call in the API's JSON form, if there are findings.
     pub(super) trace: Option<Value>,
     /// Describes the sagas and deliveries that did not finish and so were not checked.
@@ -108,43 +108,51 @@ impl SeedRunner<'_> {
             Some(sandbox) => sandbox.reset(self.copy)?,
             None => self.copy.reset()?,
         }
-        let stamps = self.files.scan();
+        let file_stamps = self.files.scan();
         let (session, tasks) = (self.scratch.session(), Tasks::new());
         self.store.choose(&session.data_dir).await?;
-        let (proxy, kills) = FaultProxy::new(&tasks);
-        let detours = ProxyRoutes::open(self.app, &proxy).await?;
+        let (proxy, kill_requests) = FaultProxy::new(&tasks);
+        let proxy_routes = ProxyRoutes::open(self.app, &proxy).await?;
         let watchdog = Watchdog::for_app(session, &self.app.name)?;
         if let Err(error) = launch::start_isolated(&session.data_dir).await {
             watchdog.disarm();
             return Err(error);
         }
         let client = AdminClient::new(&session.data_dir.socket());
-        let exits = ExitMonitor::default();
-        let run = SeedRun { runner: self, client, proxy, detours, exits, watchdog, stamps };
-        let victims = ProcessKiller::new(self.app, &run.client, &session.data_dir);
+        let exit_monitor = ExitMonitor::default();
+        let run = SeedRun {
+            runner: self,
+            client,
+            proxy,
+            proxy_routes,
+            exit_monitor,
+            watchdog,
+            file_stamps,
+        };
+        let killer = ProcessKiller::new(self.app, &run.client, &session.data_dir);
         let observed = tokio::select! {
             biased;
-            never = victims.serve(kills) => match never {},
-            never = run.exits.follow(&run.client, &self.app.name) => match never {},
-            observed = run.execute(plan, &victims, interrupts) => observed,
+            never = killer.serve(kill_requests) => match never {},
+            never = run.exit_monitor.follow(&run.client, &self.app.name) => match never {},
+            observed = run.execute(plan, &killer, interrupts) => observed,
         };
-        let to_case = |(calls, findings, unfinished): RunObservations| {
+        let to_report = |(calls, findings, unfinished): RunObservations| {
             (RehearsalReport::new(seed, calls, findings), unfinished)
         };
-        let case = observed.map(|observed| observed.map(to_case));
-        let completed = case.as_ref().ok().and_then(Option::as_ref);
-        let trace_id = completed.and_then(|(case, _)| relevant_trace_id(case));
+        let report = observed.map(|observed| observed.map(to_report));
+        let completed = report.as_ref().ok().and_then(Option::as_ref);
+        let trace_id = completed.and_then(|(report, _)| relevant_trace_id(report));
         // Stop the app even after an error.
         let stopped = run.shutdown(trace_id, interrupts).await;
         run.watchdog.disarm();
         // Any remaining connections belong to processes that have exited.
         let _ = tasks.shutdown(DRAIN_TIMEOUT).await;
-        let case = case?;
+        let report = report?;
         let trace = stopped?;
-        let Some((case, unfinished)) = case else { return Ok(None) };
+        let Some((report, unfinished)) = report else { return Ok(None) };
         // Check again, because some programs write on exit.
-        self.files.ensure_unchanged(&run.stamps)?;
-        Ok(Some(SeedResult { case, trace, unfinished }))
+        self.files.ensure_unchanged(&run.file_stamps)?;
+        Ok(Some(SeedResult { report, trace, unfinished }))
     }
 }
 
@@ -152,15 +160,15 @@ impl SeedRun<'_> {
     async fn execute(
         &self,
         plan: FaultPlan,
-        victims: &ProcessKiller<'_>,
+        killer: &ProcessKiller<'_>,
         interrupts: &mut Interrupts,
     ) -> Result<Option<RunObservations>> {
         if !self.start(interrupts).await? {
             return Ok(None);
         }
         self.check_file_isolation().await?;
-        self.exits.reset();
-        self.proxy.start(FaultInjector::new(plan, self.runner.spared.clone()));
+        self.exit_monitor.reset();
+        self.proxy.start(FaultInjector::new(plan, self.runner.spared_targets.clone()));
         let mut findings = match self.run_load(interrupts).await? {
             LoadOutcome::Interrupted => return Ok(None),
             LoadOutcome::Passed => Vec::new(),
@@ -171,14 +179,15 @@ impl SeedRun<'_> {
             return Ok(None);
         }
         self.proxy.disable_faults();
-        victims.disable();
+        killer.disable();
         // Check again, because some programs open files on first use.
         self.wait_for_daemon().await?;
         self.check_file_isolation().await?;
         let mut unfinished = None;
         match self.wait_until_ready(RECOVERY_TIMEOUT, interrupts).await {
             Ok(true) => {
-                let pending = self.wait_for_pending_work(self.runner.wait, interrupts).await?;
+                let pending =
+                    self.wait_for_pending_work(self.runner.wait_timeout, interrupts).await?;
                 let Some(pending) = pending else { return Ok(None) };
                 unfinished = pending.describe_unfinished();
                 findings.extend(pending.findings);
@@ -188,14 +197,14 @@ impl SeedRun<'_> {
                 findings.push(RehearsalFinding::NotRecovered { message: format!("{error:#}") })
             }
         }
-        findings.extend(self.exits.findings(&victims.killed()));
+        findings.extend(self.exit_monitor.findings(&killer.killed()));
         Ok(Some((self.proxy.finish(), findings, unfinished)))
     }
 
     /// Starts the app and waits until it is ready. Returns `false` if interrupted.
     async fn start(&self, interrupts: &mut Interrupts) -> Result<bool> {
         self.apply(false).await?;
-        let settled = self.wait_until_ready(self.runner.wait, interrupts);
+        let settled = self.wait_until_ready(self.runner.wait_timeout, interrupts);
         tokio::pin!(settled);
         tokio::select! {
             settled = &mut settled => settled,
@@ -208,14 +217,14 @@ impl SeedRun<'_> {
     }
 
     async fn check_file_isolation(&self) -> Result<()> {
-        let SeedRunner { scratch, app, allowed, files, .. } = self.runner;
-        ensure_no_outside_writes(&self.client, &app.name, scratch.path(), allowed).await?;
-        files.ensure_unchanged(&self.stamps)
+        let SeedRunner { scratch, app, allow_list, files, .. } = self.runner;
+        ensure_no_outside_writes(&self.client, &app.name, scratch.path(), allow_list).await?;
+        files.ensure_unchanged(&self.file_stamps)
     }
 
     /// Applies the app, with or without its load task.
     pub(super) async fn apply(&self, with_load: bool) -> Result<()> {
-        let mut app = self.detours.rewrite_app(self.runner.app)?;
+        let mut app = self.proxy_routes.rewrite_app(self.runner.app)?;
         match app.services.get_mut(LOAD) {
             // A failure of the load is a finding, so do not retry it.
             Some(load) if with_load => load.restart.tries = Some(1),
@@ -273,9 +282,10 @@ impl SeedRun<'_> {
         timeout: Duration,
         interrupts: &mut Interrupts,
     ) -> Result<Option<DrainStatus>> {
-        let SeedRunner { app, allowed, .. } = self.runner;
+        let SeedRunner { app, allow_list, .. } = self.runner;
         let wait_for_daemon = async || self.wait_for_daemon().await;
-        DrainMonitor::wait(app, allowed, &self.client, wait_for_daemon, timeout, interrupts).await
+        DrainMonitor::wait(app, allow_list, &self.client, wait_for_daemon, timeout, interrupts)
+            .await
     }
 
     pub(super) async fn wait_for_daemon(&self) -> Result<()> {
@@ -333,7 +343,7 @@ fn is_directory_not_empty(error: &anyhow::Error) -> bool {
 }
 
 /// Returns the trace id of the most relevant call, if there are findings.
-fn relevant_trace_id(case: &RehearsalReport) -> Option<&str> {
-    let call = case.most_relevant_call().filter(|_| !case.findings.is_empty())?;
-    case.calls[call].trace.as_deref()
+fn relevant_trace_id(report: &RehearsalReport) -> Option<&str> {
+    let call = report.most_relevant_call().filter(|_| !report.findings.is_empty())?;
+    report.calls[call].trace.as_deref()
 }

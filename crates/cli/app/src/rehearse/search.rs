@@ -47,10 +47,10 @@ impl SeedSearch<'_> {
     pub(super) async fn run(&self, interrupts: &mut Interrupts) -> Result<Exit> {
         let Self { session, args, .. } = self;
         let started = Instant::now();
-        let should_continue = |done: u64| match args.minutes {
+        let should_continue = |seeds_run: u64| match args.minutes {
             Some(minutes) => started.elapsed() < Duration::from_secs(60 * u64::from(minutes)),
             // This many consecutive seeds cover every kind of fault.
-            None => done < args.seed.map_or(self.faults.len() as u64, |_| 1),
+            None => seeds_run < args.seed.map_or(self.faults.len() as u64, |_| 1),
         };
         let (mut seeds, mut faults) = (0, 0);
         while seeds == 0 || should_continue(seeds) {
@@ -59,17 +59,17 @@ impl SeedSearch<'_> {
             let Some(result) = self.runner.run_seed(seed, plan, interrupts).await? else {
                 return Ok(Exit::Interrupted);
             };
-            let SeedResult { mut case, mut trace, unfinished } = result;
+            let SeedResult { report: mut seed_report, mut trace, unfinished } = result;
             seeds += 1;
-            faults += case.fault_count();
-            let (calls, faulted) = (case.calls.len(), case.fault_count());
-            let verdict = if case.findings.is_empty() { "passed" } else { "failed" };
+            faults += seed_report.fault_count();
+            let (calls, faulted) = (seed_report.calls.len(), seed_report.fault_count());
+            let verdict = if seed_report.findings.is_empty() { "passed" } else { "failed" };
             let message = format!("seed {seed}: {calls} calls, {faulted} with a fault: {verdict}");
             session.terminal.info(&message);
             if let Some(unfinished) = unfinished {
                 session.terminal.info(&format!("  not checked: {unfinished}"));
             }
-            if case.findings.is_empty() {
+            if seed_report.findings.is_empty() {
                 // The load would make no calls with other seeds either.
                 if calls == 0 && faults == 0 {
                     return Err(Failure::new(FailureKind::Usage, NO_CALLS).into());
@@ -77,20 +77,25 @@ impl SeedSearch<'_> {
                 continue;
             }
             let mut only = args.only.clone();
-            if !identifies_service(&case) {
-                let completed = self.check_baseline(&case, interrupts).await?;
+            if !identifies_service(&seed_report) {
+                let completed = self.check_baseline(&seed_report, interrupts).await?;
                 if completed
                     && only.is_none()
-                    && let Some((service, narrowed)) = self.narrow(&case, interrupts).await?
+                    && let Some((service, narrowed)) = self.narrow(&seed_report, interrupts).await?
                 {
                     only = Some(service);
-                    SeedResult { case, trace, .. } = narrowed;
+                    SeedResult { report: seed_report, trace, .. } = narrowed;
                 }
             }
-            case.only.clone_from(&only);
-            let repeat = command_line::for_seed(std::env::args(), seed, only.as_deref());
-            let report =
-                SearchReport { seeds, faults, case: Some(&case), repeat: Some(repeat), trace };
+            seed_report.only.clone_from(&only);
+            let repro_command = command_line::for_seed(std::env::args(), seed, only.as_deref());
+            let report = SearchReport {
+                seeds,
+                faults,
+                case: Some(&seed_report),
+                repeat: Some(repro_command),
+                trace,
+            };
             self.print_report(&report)?;
             return Ok(Exit::Failed);
         }
@@ -113,13 +118,15 @@ impl SeedSearch<'_> {
     /// interrupted.
     async fn check_baseline(
         &self,
-        case: &RehearsalReport,
+        seed_report: &RehearsalReport,
         interrupts: &mut Interrupts,
     ) -> Result<bool> {
         self.session.terminal.info("running the seed again without faults");
-        let baseline =
-            self.runner.run_seed(case.seed, FaultPlan::new(case.seed, &[]), interrupts).await?;
-        let Some(SeedResult { case: baseline, .. }) = baseline else { return Ok(false) };
+        let baseline = self
+            .runner
+            .run_seed(seed_report.seed, FaultPlan::new(seed_report.seed, &[]), interrupts)
+            .await?;
+        let Some(SeedResult { report: baseline, .. }) = baseline else { return Ok(false) };
         if baseline.findings.is_empty() {
             return Ok(true);
         }
@@ -137,18 +144,19 @@ impl SeedSearch<'_> {
     /// Returns the first service for which faults in calls to it alone still cause a finding.
     async fn narrow(
         &self,
-        case: &RehearsalReport,
+        seed_report: &RehearsalReport,
         interrupts: &mut Interrupts,
     ) -> Result<Option<(String, SeedResult)>> {
-        for service in case.faulted_services() {
+        for service in seed_report.faulted_services() {
             self.session
                 .terminal
                 .info(&format!("running the seed again with faults only in calls to {service}"));
-            let plan = self.plan(case.seed, Some(service));
-            let Some(narrowed) = self.runner.run_seed(case.seed, plan, interrupts).await? else {
+            let plan = self.plan(seed_report.seed, Some(service));
+            let Some(narrowed) = self.runner.run_seed(seed_report.seed, plan, interrupts).await?
+            else {
                 return Ok(None);
             };
-            if !narrowed.case.findings.is_empty() {
+            if !narrowed.report.findings.is_empty() {
                 return Ok(Some((service.to_owned(), narrowed)));
             }
         }
@@ -163,7 +171,7 @@ impl SeedSearch<'_> {
         }
         let terminal = terminal.for_stdout();
         let SearchReport { seeds, faults, .. } = report;
-        let (Some(case), Some(repeat)) = (report.case, &report.repeat) else {
+        let (Some(seed_report), Some(repro_command)) = (report.case, &report.repeat) else {
             let text = format!(
                 "{seeds} seeds, {faults} calls with a fault: the load passed, no saga is stuck, \
                  there are no dead letters, no service exited, and no repeated call took effect \
@@ -172,10 +180,10 @@ impl SeedSearch<'_> {
             terminal.print(&terminal.paint(Tone::Success, &text))?;
             return Ok(());
         };
-        let trace = match (&report.trace, case.most_relevant_call()) {
+        let trace = match (&report.trace, seed_report.most_relevant_call()) {
             (Some(trace), Some(call)) => {
                 let mut trace = trace.clone();
-                let folded = match retries::fold(&mut trace) {
+                let folded = match retries::remove_repeated(&mut trace) {
                     0 => String::new(),
                     count => format!("({count} more retries failed in the same way)\n"),
                 };
@@ -185,17 +193,19 @@ impl SeedSearch<'_> {
             _ => String::new(),
         };
         // The diagnosis comes last, so that it stays on the screen.
-        let (calls, diagnosis) = (case.history(), case.diagnosis());
+        let (calls, diagnosis) = (seed_report.history(), seed_report.diagnosis());
         let diagnosis = diagnosis.trim_end();
-        terminal.print(&format!("{calls}{trace}\nReproduce it with\n  {repeat}\n\n{diagnosis}"))?;
+        terminal.print(&format!(
+            "{calls}{trace}\nReproduce it with\n  {repro_command}\n\n{diagnosis}"
+        ))?;
         Ok(())
     }
 }
 
 /// Returns whether a finding already identifies the faulty service.
-fn identifies_service(case: &RehearsalReport) -> bool {
+fn identifies_service(seed_report: &RehearsalReport) -> bool {
     let has_service = |finding: &RehearsalFinding| {
         matches!(finding, RehearsalFinding::AppliedTwice { .. } | RehearsalFinding::Exited { .. })
     };
-    case.findings.iter().any(has_service)
+    seed_report.findings.iter().any(has_service)
 }

@@ -18,7 +18,7 @@ const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses
 pub(super) fn prepare(
     session: &CliSession,
     args: &TestArgs,
-    real: &RealApp,
+    real_app: &RealApp,
     app: &mut App,
 ) -> Result<Option<SandboxMounts>> {
     let CliSession { data_dir, terminal } = session;
@@ -33,8 +33,8 @@ pub(super) fn prepare(
         if !directories.is_empty() {
             test_sandbox::reject_daemon_in_other_sandbox(data_dir)?;
         }
-        let (_, busy) = copy.lock()?;
-        if let Some(directory) = busy.first() {
+        let (_, busy_dirs) = copy.lock()?;
+        if let Some(directory) = busy_dirs.first() {
             let message = format!(
                 "another process uses {}, and this test would run on it; nothing was started. A \
                  test with a new --data-dir, and without --in-place, gets its own data",
@@ -43,7 +43,7 @@ pub(super) fn prepare(
             return Err(Failure::new(FailureKind::Conflict, message).into());
         }
         if !args.in_place
-            && directories.iter().any(|dir| real.data_dirs.contains(dir) && dir.exists())
+            && directories.iter().any(|dir| real_app.data_dirs.contains(dir) && dir.exists())
         {
             terminal.info(
                 "warning: this test uses the app's real data and events; a test with a new \
@@ -53,26 +53,27 @@ pub(super) fn prepare(
         return Ok(None);
     }
     let needs_copy = !directories.is_empty();
-    directories.extend(real.data_dirs.iter().filter(|dir| !dir.starts_with(&daemon_dir)).cloned());
+    directories
+        .extend(real_app.data_dirs.iter().filter(|dir| !dir.starts_with(&daemon_dir)).cloned());
     if !needs_copy && !directories.iter().any(|dir| dir.exists()) {
         return Ok(None);
     }
-    let mut hidden = sandbox::hidden_directories(real, app, &copy, &args.allow)?;
-    hidden.retain(|dir| !daemon_dir.starts_with(dir) && !dir.starts_with(&daemon_dir));
-    let no_sandbox = mounts::unavailable_reason(args.sandbox, data_dir, app, &copy)?;
-    if no_sandbox.is_none() {
-        directories = &(&directories - &hidden) - &copy.directories();
+    let mut hidden_dirs = sandbox::hidden_directories(real_app, app, &copy, &args.allow)?;
+    hidden_dirs.retain(|dir| !daemon_dir.starts_with(dir) && !dir.starts_with(&daemon_dir));
+    let no_sandbox_reason = mounts::unavailable_reason(args.sandbox, data_dir, app, &copy)?;
+    if no_sandbox_reason.is_none() {
+        directories = &(&directories - &hidden_dirs) - &copy.directories();
     }
-    let caller = caller_env::collect(app, &terminal.into_quiet())?;
-    check_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
+    let caller_env = caller_env::collect(app, &terminal.into_quiet())?;
+    check_references(app, &caller_env, &directories, &args.allow).context(CANNOT_ISOLATE)?;
     if needs_copy {
         persistent_copy::open(&copy_path, &mut copy, &args.allow, terminal)
             .context(CANNOT_ISOLATE)?;
         copy.redirect(app);
     }
-    if let Some(reason) = no_sandbox {
+    if let Some(reason) = no_sandbox_reason {
         mounts::warn_unprotected(&reason, terminal);
         return Ok(None);
     }
-    Ok(Some(SandboxMounts { copy, hidden }))
+    Ok(Some(SandboxMounts { copy, hidden_dirs }))
 }

@@ -26,7 +26,7 @@ pub(super) enum TestSandboxMode {
 
 pub(super) struct SandboxMounts {
     pub(super) copy: DataCopy,
-    pub(super) hidden: BTreeSet<PathBuf>,
+    pub(super) hidden_dirs: BTreeSet<PathBuf>,
 }
 
 impl SandboxMounts {
@@ -40,8 +40,8 @@ impl SandboxMounts {
         let marker = test_sandbox::marker(data_dir);
         fs::create_dir_all(&marker)
             .with_context(|| format!("cannot create {}", marker.display()))?;
-        self.hidden.insert(marker);
-        Sandbox::enter(NetworkMode::Shared, &self.hidden)?.mount_copy(&self.copy)
+        self.hidden_dirs.insert(marker);
+        Sandbox::enter(NetworkMode::Shared, &self.hidden_dirs)?.mount_copy(&self.copy)
     }
 }
 

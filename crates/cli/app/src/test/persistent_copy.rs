@@ -20,24 +20,24 @@ pub(super) fn path(data_dir: &DataDir, app: &str) -> PathBuf {
 pub(super) fn open(
     path: &Path,
     copy: &mut DataCopy,
-    allowed: &[String],
+    allow_list: &[String],
     terminal: &Terminal,
 ) -> Result<()> {
-    let base = locate(path, copy)?;
-    let origin = if copy.reopen(&base)? {
+    let copy_dir = find_or_create(path, copy)?;
+    let origin = if copy.reopen(&copy_dir)? {
         "the test continues with the data and events of earlier tests".to_owned()
-    } else if let Some(busy) = copy.save_unless_busy(allowed)?.first() {
-        format!("{} is in use, so the test starts with empty data", busy.display())
+    } else if let Some(busy_dir) = copy.save_unless_busy(allow_list)?.first() {
+        format!("{} is in use, so the test starts with empty data", busy_dir.display())
     } else {
         "the test runs on a copy of the data (--in-place uses the real data)".to_owned()
     };
     copy.create_missing_directories()?;
-    terminal.info(&format!("{origin}; its data is kept in {}", base.display()));
+    terminal.info(&format!("{origin}; its data is kept in {}", copy_dir.display()));
     Ok(())
 }
 
 /// Returns the directory of the copy, and creates it if there is none.
-fn locate(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
+fn find_or_create(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
     let conflict = |reason: &str| {
         let path = path.display();
         let message = format!(
@@ -47,9 +47,9 @@ fn locate(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
     };
     if let Ok(target) = fs::read_link(path) {
         // If the temporary directory was deleted, another user may have recreated it.
-        let is_own = fs::symlink_metadata(&target)
-            .is_ok_and(|found| found.is_dir() && found.uid() == synod_sys::user::id());
-        return if is_own {
+        let is_owned_by_user = fs::symlink_metadata(&target)
+            .is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == synod_sys::user::id());
+        return if is_owned_by_user {
             Ok(target)
         } else {
             conflict("has been deleted, but not their events")

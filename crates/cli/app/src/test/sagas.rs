@@ -59,7 +59,7 @@ pub(super) async fn check_all(
     let address = move |_: &str, to: &Listener| {
         service_addresses.get(&(to.service.clone(), to.port.clone())).copied()
     };
-    let post = http_transport(ServiceClient::new(Arc::new(address)));
+    let transport = http_transport(ServiceClient::new(Arc::new(address)));
     let mut all_safe = true;
     terminal.info("the services really execute these steps, on their current data");
     for (saga, input) in sagas {
@@ -75,14 +75,14 @@ pub(super) async fn check_all(
             terminal.print(&format!("{name}: no step calls a service, so nothing was tested"))?;
             continue;
         }
-        let undos: Vec<String> = saga
+        let steps_with_undo: Vec<String> = saga
             .steps
             .iter()
             .filter(|step| matches!(step.action, SagaAction::Call(_)) && step.undo.is_some())
             .map(|step| step.name.clone())
             .collect();
-        let IdempotencyReport { violations, steps_without_id: unverified, failed_step: failed } =
-            check_idempotency(app, saga, input, Arc::clone(&post), id_difference).await;
+        let IdempotencyReport { violations, steps_without_id, failed_step: failed } =
+            check_idempotency(app, saga, input, Arc::clone(&transport), find_id_mismatch).await;
         for (step, problem) in &violations {
             terminal.print(&format!("{name}: {step} {problem}"))?;
         }
@@ -95,16 +95,16 @@ pub(super) async fn check_all(
                  undo";
             terminal.print(&format!("{name}: {text}"))?;
         }
-        if !unverified.is_empty() {
-            let steps = unverified.join(" and ");
+        if !steps_without_id.is_empty() {
+            let steps = steps_without_id.join(" and ");
             terminal.print(&format!(
                 "{name}: the responses of {steps} contain no id, so only their status was \
                  compared and duplicate work cannot be detected; return the id of the created \
                  object"
             ))?;
         }
-        if !undos.is_empty() && failed.is_none() {
-            let steps = undos.join(" and ");
+        if !steps_with_undo.is_empty() && failed.is_none() {
+            let steps = steps_with_undo.join(" and ");
             terminal.print(&format!(
                 "{name}: the undo of {steps} was not verified: only its status was checked, so \
                  check in the service's data that a repeated undo changes nothing"
@@ -125,7 +125,7 @@ fn socket_addresses(urls: &ServiceUrls) -> BTreeMap<(String, String), SocketAddr
     ports.collect()
 }
 
-fn id_difference(first: &[u8], second: &[u8]) -> Option<IdMismatch> {
-    let found = compare_bodies(first, second)?;
-    Some(IdMismatch { field: found.field, first: found.first, second: found.second })
+fn find_id_mismatch(first: &[u8], second: &[u8]) -> Option<IdMismatch> {
+    let difference = compare_bodies(first, second)?;
+    Some(IdMismatch { field: difference.field, first: difference.first, second: difference.second })
 }

@@ -22,21 +22,21 @@ use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 use synod_term::Exit;
 
-use super::crashed;
+use super::stale_restarts;
 use super::submit::{has_moved, submit};
 use crate::caller_env;
 use crate::lost_data;
 
 pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
-    let stale = builds::stale(&app, data_dir);
+    let stale_builds = builds::stale(&app, data_dir);
     let caller_env = Some(caller_env::collect(&app, terminal)?);
-    let referenced = caller_env::referenced_variables(&app);
+    let referenced_variables = caller_env::referenced_variables(&app);
     // Without a store, no daemon has run here yet.
     let mut plan = if StoreChoice::may_have_state(data_dir)? {
         // Omit stale builds, since rebuilding may produce the same output.
         let mut builds = builds::digests(&app)?;
-        builds.retain(|name, _| stale.iter().all(|(service, _)| service != name));
+        builds.retain(|name, _| stale_builds.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
         let on_save = false;
         let apply = ApplyParams { app, builds, sources, orphan_after_ms: None, force, on_save };
@@ -44,9 +44,9 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
     } else {
         initial_plan(&app)
     };
-    plan.ignored_variables.retain(|name| !referenced.contains(name));
+    plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
     let mut text = plan.to_string();
-    for (service, command) in stale {
+    for (service, command) in stale_builds {
         text.push_str(&format!(
             "\n  build {service} first, and replace it if its output changes: {command}"
         ));
@@ -70,8 +70,14 @@ async fn fetch_plan(session: &CliSession, mut request: ApplyRequest) -> Result<A
         .with_retry(async || submit(session, &client, AdminClient::plan_app, &mut request).await)
         .await?;
     let lost = lost_data::services_with_lost_data(&request.apply.app);
-    crashed::plan_restarts(&client, &request.apply.app, &request.apply.sources, &lost, &mut plan)
-        .await?;
+    stale_restarts::plan_restarts(
+        &client,
+        &request.apply.app,
+        &request.apply.sources,
+        &lost,
+        &mut plan,
+    )
+    .await?;
     Ok(plan)
 }
 

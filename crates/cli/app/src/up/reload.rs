@@ -57,7 +57,7 @@ pub(super) struct AppReloader<'a> {
     /// The time spent waiting for the last change.
     change_interval: Duration,
     /// The build inputs at the last time that all builds were up to date.
-    built_from: Option<FileStamps>,
+    last_build_inputs: Option<FileStamps>,
     /// The changed files that trigger the next build.
     changed_files: Vec<PathBuf>,
     build_loop: BuildLoopDetector,
@@ -89,7 +89,7 @@ impl<'a> AppReloader<'a> {
             is_manifest_valid: true,
             throttle: ReloadThrottle::default(),
             change_interval: Duration::ZERO,
-            built_from: baseline.files,
+            last_build_inputs: baseline.files,
             changed_files: Vec::new(),
             build_loop: BuildLoopDetector::default(),
         };
@@ -139,16 +139,16 @@ impl<'a> AppReloader<'a> {
 
     fn scan(&mut self) -> FileScan {
         let watched = self.watched_subset(&self.app);
-        let mut previous = None;
+        let mut watched_dirs = None;
         loop {
-            let found = sources::find(&watched, &self.session.data_dir);
+            let source_scan = sources::find(&watched, &self.session.data_dir);
             let builds = builds::scan(&watched, &self.session.data_dir);
             let contents = read_config(self.args, &self.app);
             let mut dirs = builds.dirs;
-            dirs.extend(found.dirs);
+            dirs.extend(source_scan.dirs);
             dirs.extend(contents.keys().filter_map(|path| path.parent()).map(Path::to_owned));
-            if previous.as_ref() == Some(&dirs) {
-                let is_edited = found.sources != self.sources || contents != self.config;
+            if watched_dirs.as_ref() == Some(&dirs) {
+                let is_edited = source_scan.sources != self.sources || contents != self.config;
                 if !self.is_manifest_valid && contents == self.config {
                     return FileScan::Unchanged;
                 }
@@ -163,17 +163,17 @@ impl<'a> AppReloader<'a> {
                     format!("warning: falling back to polling files every 2 seconds: {reason}");
                 self.session.terminal.info(&message);
             }
-            previous = Some(dirs);
+            watched_dirs = Some(dirs);
         }
     }
 
     fn classify(&mut self, is_stale: bool, files: FileStamps, is_edited: bool) -> FileScan {
         self.changed_files.clear();
         if !is_stale {
-            self.built_from = Some(files);
+            self.last_build_inputs = Some(files);
             return if is_edited { FileScan::Changed } else { FileScan::Unchanged };
         }
-        if let Some(previous) = &self.built_from {
+        if let Some(previous) = &self.last_build_inputs {
             self.changed_files = builds::changed(previous, &files);
         }
         match self.build_loop.quiet_period(&self.changed_files) {
@@ -234,9 +234,9 @@ impl<'a> AppReloader<'a> {
             Err(error) => Err(error),
         };
         match applied {
-            Ok(started) => {
-                self.sources = started.sources;
-                if self.throttle.on_applied(self.change_interval, started.is_unchanged) {
+            Ok(applied_app) => {
+                self.sources = applied_app.sources;
+                if self.throttle.on_applied(self.change_interval, applied_app.is_unchanged) {
                     terminal.info(
                         "warning: restart loop detected; a service may be writing its own \
                          watched files. Make it write to its `data` directory, or list only its \

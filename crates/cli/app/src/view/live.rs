@@ -19,7 +19,7 @@ pub(crate) struct LiveDisplay {
     redraws: bool,
     canvas: Canvas,
     /// The status that the table shows.
-    last: Option<AppStatus>,
+    last_status: Option<AppStatus>,
     /// The last printed state of each instance, when not redrawing.
     printed_states: BTreeMap<String, &'static str>,
 }
@@ -28,7 +28,7 @@ impl LiveDisplay {
     pub(crate) fn new(terminal: Terminal, gateway_port: u16) -> Self {
         let (redraws, canvas, printed_states) =
             (terminal.can_redraw(), Canvas::default(), BTreeMap::new());
-        Self { terminal, gateway_port, redraws, canvas, last: None, printed_states }
+        Self { terminal, gateway_port, redraws, canvas, last_status: None, printed_states }
     }
 
     /// Updates the port, which may change when the daemon restarts.
@@ -50,7 +50,7 @@ impl LiveDisplay {
         if self.redraws {
             self.erase();
             self.draw(status);
-            self.last = Some(status.clone());
+            self.last_status = Some(status.clone());
         } else {
             let rows = self.rows(status);
             self.changes(&rows).iter().for_each(|line| self.terminal.info(line));
@@ -59,7 +59,7 @@ impl LiveDisplay {
 
     /// Redraws the table after a window resize.
     pub(crate) fn resize(&mut self) {
-        if let Some(status) = self.last.take() {
+        if let Some(status) = self.last_status.take() {
             self.update(&status);
         }
     }
@@ -82,14 +82,14 @@ impl LiveDisplay {
     /// Removes the table until the next update.
     pub(crate) fn clear(&mut self) {
         self.erase();
-        self.last = None;
+        self.last_status = None;
     }
 
     /// Prints a message above the table.
     pub(crate) fn info(&mut self, text: &str) {
         self.erase();
         self.terminal.info(text);
-        if let Some(status) = self.last.take() {
+        if let Some(status) = self.last_status.take() {
             self.update(&status);
         }
     }

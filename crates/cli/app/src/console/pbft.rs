@@ -29,8 +29,8 @@ pub(super) async fn run(session: &CliSession, args: &ConsoleArgs, roster: &Path)
         )?;
     let write_error = || format!("cannot write to {}", directory.path().display());
     let console = QuorumConsole::open(epochs, directory.path()).with_context(write_error)?;
-    let (entry, port) = listen_anywhere(console.front(&tasks))?;
-    entry.start(&ConnectionMetrics::default(), &tasks);
+    let (listener, port) = listen_anywhere(console.front(&tasks))?;
+    listener.start(&ConnectionMetrics::default(), &tasks);
     let link = console.invite(args.name.clone().unwrap_or_else(user_name), port);
     print_link(&session.terminal, args, &link.with_context(write_error)?)?;
     session.terminal.info("this command serves the page; Ctrl-C stops it");

@@ -22,7 +22,7 @@ pub(super) async fn plan_restarts(
     client: &AdminClient,
     app: &App,
     sources: &BTreeMap<String, Sources>,
-    lost: &BTreeSet<String>,
+    services_without_data: &BTreeSet<String>,
     plan: &mut ApplyPlan,
 ) -> Result<Vec<String>> {
     let is_unchanged = |change: &PlanChange| *change == PlanChange::Unchanged;
@@ -30,18 +30,20 @@ pub(super) async fn plan_restarts(
     let mut rows = rows
         .filter(|row| row.target == PlanTarget::Service && is_unchanged(&row.change))
         .peekable();
-    let mut added = Vec::new();
+    let mut marked_services = Vec::new();
     let status = match rows.peek() {
-        Some(_) if !lost.is_empty() => Some(client.app(&app.name).show().await?),
+        Some(_) if !services_without_data.is_empty() => Some(client.app(&app.name).show().await?),
         _ => None,
     };
     for row in rows {
         let service = app.services.get(&row.name).zip(sources.get(&row.name));
         let started_ms = plan.restarted_at_ms.get(&row.name);
         let file = service.zip(started_ms).and_then(|((service, sources), started_ms)| {
-            written_since(*started_ms, service, sources)
+            find_file_written_since(*started_ms, service, sources)
         });
-        let owner = status.as_ref().and_then(|status| lost_data_owner(status, &row.name, lost));
+        let owner = status
+            .as_ref()
+            .and_then(|status| lost_data_owner(status, &row.name, services_without_data));
         let reason = match (file, owner) {
             (Some(file), _) => {
                 format!("{file} was written after the service restarted from a crash")
@@ -50,9 +52,9 @@ pub(super) async fn plan_restarts(
             (None, None) => continue,
         };
         row.change = PlanChange::Restart { reason };
-        added.push(row.name.clone());
+        marked_services.push(row.name.clone());
     }
-    Ok(added)
+    Ok(marked_services)
 }
 
 /// Marks the affected services in `plan` and restarts them. Ignores lost data.
@@ -87,7 +89,7 @@ fn rerun_reason(owner: &str) -> String {
 
 /// Returns a source file written after `since_ms`. Skips built executables, which are compared by
 /// digest.
-fn written_since(since_ms: u64, service: &Service, sources: &Sources) -> Option<String> {
+fn find_file_written_since(since_ms: u64, service: &Service, sources: &Sources) -> Option<String> {
     let paths = sources.files.keys().chain(sources.trees.values().flat_map(BTreeMap::keys));
     let is_newer = |name: &&String| {
         fs::metadata(service.dir.join(name)).is_ok_and(|meta| {
