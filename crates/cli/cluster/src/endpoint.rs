@@ -105,19 +105,19 @@ impl EndpointArgs {
         let learned =
             StoreMembers::load(data_dir, &store).and_then(|known| known.learned_client_urls());
         let is_encrypted = self.cacert.is_some() || store.access().cacert.is_some();
-        let (protection, scheme) = if is_encrypted {
+        let (security, scheme) = if is_encrypted {
             (ConnectionSecurity::Tls, "https")
         } else {
             (ConnectionSecurity::Plain, "http")
         };
-        let book = AddressBook { learned, security: protection, ..AddressBook::default() };
+        let address_book = AddressBook { learned, security, ..AddressBook::default() };
         let candidate = |DialTarget { address, cluster }| {
             Ok(MemberCandidate {
                 client: self.client_at(&format!("{scheme}://{address}"), session)?,
                 cluster,
             })
         };
-        book.addresses().into_iter().map(candidate).collect()
+        address_book.addresses().into_iter().map(candidate).collect()
     }
 
     /// Returns a client for the client URL `url`. The password is sent only over TLS, or to a

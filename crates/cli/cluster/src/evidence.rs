@@ -13,7 +13,7 @@ use synod_pbft_client::PbftClusterStatus;
 use synod_pbft_client::evidence::{self, phase_name};
 use synod_term::{Exit, OutputFormat, Table};
 
-use crate::trust::{RosterFileArgs, read_proof, require_witnesses};
+use crate::pbft_args::{RosterFileArgs, read_proof, require_weak_quorum};
 
 /// Get the proof that a member of a PBFT store has lied, or check one offline.
 ///
@@ -55,7 +55,7 @@ pub fn run(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
     match &args.command {
         EvidenceCommand::List => {
-            list(session, &require_witnesses(args.roster.query_members().await?)?, args.output)?
+            list(session, &require_weak_quorum(args.roster.query_members().await?)?, args.output)?
         }
         EvidenceCommand::Get { member } => {
             get(session, args.roster.query_members().await?, member)?
@@ -65,18 +65,26 @@ async fn execute(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
     Ok(Exit::Success)
 }
 
-fn list(session: &CliSession, survey: &PbftClusterStatus, output: OutputFormat) -> Result<()> {
+fn list(
+    session: &CliSession,
+    cluster_status: &PbftClusterStatus,
+    output: OutputFormat,
+) -> Result<()> {
     let terminal = session.terminal;
     match output {
-        OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&list_json(survey))?)?,
-        OutputFormat::Table if survey.evidence.is_empty() => {
+        OutputFormat::Json => {
+            terminal.print(&serde_json::to_string_pretty(&list_json(cluster_status))?)?
+        }
+        OutputFormat::Table if cluster_status.evidence.is_empty() => {
             terminal.info(&format!(
                 "the {} members that responded hold no evidence",
-                survey.response_count()
+                cluster_status.response_count()
             ));
         }
         OutputFormat::Table => {
-            terminal.print(&table(survey).render(&terminal.for_stdout(), usize::MAX).join("\n"))?;
+            terminal.print(
+                &table(cluster_status).render(&terminal.for_stdout(), usize::MAX).join("\n"),
+            )?;
         }
     }
     Ok(())
@@ -84,13 +92,13 @@ fn list(session: &CliSession, survey: &PbftClusterStatus, output: OutputFormat) 
 
 /// Prints the newest evidence against `name`. Evidence is self-verifying, so one responding member
 /// suffices.
-fn get(session: &CliSession, survey: PbftClusterStatus, name: &str) -> Result<()> {
+fn get(session: &CliSession, cluster_status: PbftClusterStatus, name: &str) -> Result<()> {
     if let Some((_, newest)) =
-        convictions(&survey).into_iter().rfind(|(member, _)| member.name == name)
+        verified_evidence(&cluster_status).into_iter().rfind(|(member, _)| member.name == name)
     {
-        return Ok(session.terminal.print(&evidence::to_json(newest, &survey.epochs))?);
+        return Ok(session.terminal.print(&evidence::to_json(newest, &cluster_status.epochs))?);
     }
-    let epochs = require_witnesses(survey)?.epochs;
+    let epochs = require_weak_quorum(cluster_status)?.epochs;
     let committees = (0..).map_while(|epoch| epochs.get(Epoch::new(epoch)));
     let mut members = committees.flat_map(|committee| committee.roster.members());
     let message = match members.any(|member| member.name == name) {
@@ -130,9 +138,9 @@ fn verify(session: &CliSession, args: &EvidenceArgs, file: &Path) -> Result<()> 
     Ok(session.terminal.print(&text)?)
 }
 
-pub(crate) fn table(survey: &PbftClusterStatus) -> Table<6> {
+pub(crate) fn table(cluster_status: &PbftClusterStatus) -> Table<6> {
     let mut table = Table::new(["EVIDENCE AGAINST", "KEY", "VOTE", "EPOCH", "VIEW", "POSITION"]);
-    for (member, Evidence { first, .. }) in convictions(survey) {
+    for (member, Evidence { first, .. }) in verified_evidence(cluster_status) {
         table.add_row([
             member.name.as_str().into(),
             format!("{:?}", member.key).into(),
@@ -145,7 +153,7 @@ pub(crate) fn table(survey: &PbftClusterStatus) -> Table<6> {
     table
 }
 
-pub(crate) fn list_json(survey: &PbftClusterStatus) -> Value {
+pub(crate) fn list_json(cluster_status: &PbftClusterStatus) -> Value {
     let entry = |(member, Evidence { first, second }): (&RosterMember, &Evidence)| {
         json!({
             "member": member.name,
@@ -157,14 +165,15 @@ pub(crate) fn list_json(survey: &PbftClusterStatus) -> Value {
             "digests": [first.vote.digest.to_string(), second.vote.digest.to_string()],
         })
     };
-    convictions(survey).into_iter().map(entry).collect()
+    verified_evidence(cluster_status).into_iter().map(entry).collect()
 }
 
 /// Returns the valid evidence with each culprit, oldest first.
-fn convictions(survey: &PbftClusterStatus) -> Vec<(&RosterMember, &Evidence)> {
-    let all = survey.evidence.iter();
-    let mut all: Vec<_> =
-        all.filter_map(|proof| Some((proof.culprit(&Ed25519, &survey.epochs)?, proof))).collect();
+fn verified_evidence(cluster_status: &PbftClusterStatus) -> Vec<(&RosterMember, &Evidence)> {
+    let all = cluster_status.evidence.iter();
+    let mut all: Vec<_> = all
+        .filter_map(|proof| Some((proof.culprit(&Ed25519, &cluster_status.epochs)?, proof)))
+        .collect();
     all.sort_by_key(|(_, proof)| {
         (proof.first.vote.epoch, proof.first.vote.sequence, proof.first.voter)
     });

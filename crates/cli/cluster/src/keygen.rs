@@ -9,7 +9,7 @@ use synod_cli_session::CliSession;
 use synod_crypto::ed25519::{SigningKey, to_hex};
 use synod_term::{Exit, OutputFormat};
 
-use crate::trust::key_failure;
+use crate::pbft_args::key_failure;
 
 /// Make a signing key for a member or a client.
 ///
@@ -37,18 +37,18 @@ pub fn run(session: &CliSession, args: &KeygenArgs) -> Result<Exit> {
         key.write_new(&args.file).map_err(key_failure)?;
         key
     };
-    let (public, terminal) = (to_hex(&key.public_key()), session.terminal);
+    let (public_key, terminal) = (to_hex(&key.public_key()), session.terminal);
     match args.output {
-        OutputFormat::Json => terminal.print(&json!({ "public_key": public }).to_string())?,
-        OutputFormat::Table => terminal.print(&public)?,
+        OutputFormat::Json => terminal.print(&json!({ "public_key": public_key }).to_string())?,
+        OutputFormat::Table => terminal.print(&public_key)?,
     }
     if !args.show && args.output == OutputFormat::Table {
-        terminal.info(&roster_hint(args, &public));
+        terminal.info(&roster_hint(args, &public_key));
     }
     Ok(Exit::Success)
 }
 
-fn roster_hint(args: &KeygenArgs, public: &str) -> String {
+fn roster_hint(args: &KeygenArgs, public_key: &str) -> String {
     let is_bare_key =
         |name: &&str| name.chars().all(|ch| ch.is_ascii_alphanumeric() || "-_".contains(ch));
     let name =
@@ -57,13 +57,13 @@ fn roster_hint(args: &KeygenArgs, public: &str) -> String {
         "wrote the secret key to {}; keep it private. In a roster, list its owner as a \
          member:\n\n\
          [member.{name}]\n\
-         key = \"{public}\"\n\
+         key = \"{public_key}\"\n\
          peer = \"HOST:2380\"\n\
          client = \"HOST:7979\"\n\
          operator = \"WHO RUNS IT\"\n\n\
          or as a client:\n\n\
          [client.{name}]\n\
-         key = \"{public}\"\n\
+         key = \"{public_key}\"\n\
          access = \"write\"",
         args.file.display()
     )

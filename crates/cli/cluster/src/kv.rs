@@ -18,8 +18,8 @@ use synod_store::{Bytes, KeyRange, KeyValue, Revision};
 use synod_term::{Exit, OutputFormat, Terminal};
 
 use crate::bytes;
+use crate::pbft_args::{RosterFileArgs, SigningArgs};
 use crate::signers::ResponseSigners;
-use crate::trust::{RosterFileArgs, SigningArgs};
 pub(crate) use client::VerifiedKvClient;
 
 /// Read and write the keys of a PBFT store, and verify every response.
@@ -123,9 +123,9 @@ async fn get(
     printer: KvPrinter,
     selection: &KeySelection,
     range: KeyRange,
-    keys: &VerifiedKvClient,
+    store: &VerifiedKvClient,
 ) -> Result<()> {
-    let (response, signers) = keys.read(range).await?;
+    let (response, signers) = store.read(range).await?;
     let terminal = printer.terminal;
     match (printer.output, response.kvs.first()) {
         (OutputFormat::Json, _) => {

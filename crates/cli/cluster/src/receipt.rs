@@ -20,8 +20,10 @@ use synod_term::{Exit, OutputFormat};
 
 use crate::bytes;
 use crate::kv::{VerifiedKvClient, checked_key};
-use crate::signers::warn_about_liars;
-use crate::trust::{RosterFileArgs, SigningArgs, read_proof, require_witnesses, store_failure};
+use crate::pbft_args::{
+    RosterFileArgs, SigningArgs, read_proof, require_weak_quorum, store_failure,
+};
+use crate::signers::warn_about_faulty_members;
 
 /// The timeout for connecting to any member of a Raft store.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -110,17 +112,17 @@ async fn execute(session: &CliSession, args: &ReceiptArgs) -> Result<Exit> {
 async fn get(session: &CliSession, args: &ReceiptGetArgs, roster: &RosterFile) -> Result<Receipt> {
     let key = checked_key(&args.wanted)?;
     let pbft_status = match roster.epochs() {
-        Ok(epochs) => require_witnesses(poll_members(epochs).await),
+        Ok(epochs) => require_weak_quorum(poll_members(epochs).await),
         Err(error) => Err(Failure::from_error(FailureKind::Usage, error)),
     };
     let epochs = match pbft_status {
-        Ok(survey) => survey.epochs,
-        Err(not_pbft) => return get_under_raft(args, roster, key, not_pbft).await,
+        Ok(cluster_status) => cluster_status.epochs,
+        Err(pbft_error) => return get_under_raft(args, roster, key, pbft_error).await,
     };
-    let VerifiedKvClient { quorum, keyspace } =
+    let VerifiedKvClient { client, keyspace } =
         VerifiedKvClient::open(args.signing.connect(epochs).await?).await?;
-    let receipt = receipt::get(&quorum, keyspace, key).await.map_err(|error| store_failure(&error));
-    warn_about_liars(&session.terminal, &quorum.faulty_members());
+    let receipt = receipt::get(&client, keyspace, key).await.map_err(|error| store_failure(&error));
+    warn_about_faulty_members(&session.terminal, &client.faulty_members());
     Ok(receipt?)
 }
 
@@ -129,7 +131,7 @@ async fn get_under_raft(
     args: &ReceiptGetArgs,
     roster: &RosterFile,
     key: Bytes,
-    not_pbft: Failure,
+    pbft_error: Failure,
 ) -> Result<Receipt> {
     let access = ClusterAccess {
         cacert: args.cacert.clone(),
@@ -144,7 +146,7 @@ async fn get_under_raft(
     let unavailable =
         |error| Failure::new(FailureKind::Unreachable, format!("failed to get a receipt: {error}"));
     let store = match RemoteStore::connect(options).await {
-        Err(StoreError::Unsupported { .. }) => return Err(not_pbft.into()),
+        Err(StoreError::Unsupported { .. }) => return Err(pbft_error.into()),
         connected => connected.map_err(unavailable)?,
     };
     let synod_etcd::EtcdFrontOptions { keyspace, quota_bytes, .. } =

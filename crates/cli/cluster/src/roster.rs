@@ -17,7 +17,7 @@ use synod_pbft::EpochChain;
 use synod_sys::file::{Durability, replace};
 use synod_term::{Exit, OutputFormat};
 
-use crate::trust::{RosterFileArgs, SigningArgs, require_witnesses};
+use crate::pbft_args::{RosterFileArgs, SigningArgs, require_weak_quorum};
 use change::RosterChangeCommand;
 
 /// Show and change the members and clients of a PBFT store.
@@ -71,7 +71,7 @@ async fn execute(session: &CliSession, args: &RosterArgs) -> Result<Exit> {
 }
 
 async fn export(session: &CliSession, args: &RosterArgs, file: Option<&Path>) -> Result<Exit> {
-    let epochs = require_witnesses(args.roster.query_members().await?)?.epochs;
+    let epochs = require_weak_quorum(args.roster.query_members().await?)?.epochs;
     let (text, epoch) = (synod_pbft_client::write_roster(&epochs), epochs.current().epoch);
     if let Some(file) = file {
         check_replaceable(file, &epochs)?;

@@ -190,7 +190,7 @@ enum ConsensusArg {
 
 impl ServerArgs {
     /// Returns the member's PBFT identity, or `None` under Raft.
-    fn party(&self) -> Result<Option<PbftServerConfig>, Failure> {
+    fn pbft_config(&self) -> Result<Option<PbftServerConfig>, Failure> {
         let overrides = ListenOverrides {
             peer: self.listen_peer.as_deref(),
             native: self.listen_native.as_deref(),
@@ -215,13 +215,17 @@ impl ServerArgs {
 
     /// Builds the member's configuration. Under PBFT, `party` provides the native and peer
     /// listeners.
-    fn config(&self, data_dir: PathBuf, party: Option<&PbftServerConfig>) -> Result<MemberConfig> {
+    fn config(
+        &self,
+        data_dir: PathBuf,
+        pbft_config: Option<&PbftServerConfig>,
+    ) -> Result<MemberConfig> {
         let stored_name = || identity::saved_name(&DataDir::resolve(Some(data_dir.clone()))?);
-        let name = party.map(|party| &party.name).or(self.name.as_ref());
+        let name = pbft_config.map(|pbft_config| &pbft_config.name).or(self.name.as_ref());
         let name = name.cloned().map_or_else(stored_name, |name| Ok(Some(name)))?;
         let name = name.unwrap_or_else(|| "default".to_owned());
         let client_tls = self.client_tls();
-        let is_raft = party.is_none();
+        let is_raft = pbft_config.is_none();
         let parse = |text: Option<&str>| text.map_or(Ok(Vec::new()), ListenAddress::parse_all);
         let mut listen_client =
             parse(self.listen_client.as_deref().or(is_raft.then_some("127.0.0.1:2379")))?;
@@ -313,12 +317,12 @@ impl ServerArgs {
 }
 
 pub fn run(session: &CliSession, args: &ServerArgs) -> Result<Exit> {
-    let party = args.party()?;
-    serve(&args.config(session.data_dir.path().to_owned(), party.as_ref())?, party)
+    let pbft_config = args.pbft_config()?;
+    serve(&args.config(session.data_dir.path().to_owned(), pbft_config.as_ref())?, pbft_config)
 }
 
-pub(crate) fn serve(config: &MemberConfig, party: Option<PbftServerConfig>) -> Result<Exit> {
-    Ok(match synod_server::run(config, party)? {
+pub(crate) fn serve(config: &MemberConfig, pbft_config: Option<PbftServerConfig>) -> Result<Exit> {
+    Ok(match synod_server::run(config, pbft_config)? {
         ServerShutdown::AfterStart => Exit::Success,
         ServerShutdown::DuringStart => Exit::Interrupted,
     })

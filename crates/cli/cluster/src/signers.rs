@@ -29,8 +29,8 @@ impl ResponseSigners {
     }
 
     /// Adds members that were caught lying in other responses.
-    pub(crate) fn add_dissenters(&mut self, liars: Vec<String>) {
-        self.dissenters.extend(liars);
+    pub(crate) fn add_dissenters(&mut self, faulty_members: Vec<String>) {
+        self.dissenters.extend(faulty_members);
     }
 
     /// Prints the signers, and warns about dissenters.
@@ -40,7 +40,7 @@ impl ResponseSigners {
             Vec::from_iter(self.names.clone()).join(", "),
             self.position
         ));
-        warn_about_liars(terminal, &Vec::from_iter(self.dissenters.clone()));
+        warn_about_faulty_members(terminal, &Vec::from_iter(self.dissenters.clone()));
     }
 
     /// Returns `object` with the keys `position`, `vouchers` and `dissenters` added.
@@ -54,13 +54,13 @@ impl ResponseSigners {
 
 /// Warns, even with `--quiet`, about members whose signed response conflicts with that of f + 1
 /// others.
-pub(crate) fn warn_about_liars(terminal: &Terminal, liars: &[String]) {
-    if !liars.is_empty() {
+pub(crate) fn warn_about_faulty_members(terminal: &Terminal, faulty_members: &[String]) {
+    if !faulty_members.is_empty() {
         let warning = format!(
             "WARNING: {} signed a different response, which no honest member does. The response \
              of the others is valid. Notify the operators; `synod roster replace-member` retires \
              a member",
-            liars.join(", ")
+            faulty_members.join(", ")
         );
         terminal.error(&terminal.paint(Tone::Error, &warning));
     }

@@ -42,7 +42,7 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
     };
     let advertise_peer = advertised("initial-advertise-peer-urls", &listen_peer);
     let advertise_client = advertised("advertise-client-urls", &listen_client);
-    let start = start_mode(flags, &name, &advertise_peer)?;
+    let start = bootstrap_mode(flags, &name, &advertise_peer)?;
     let peer_tls = peer_tls(flags, &start, &mut listen_peer)?;
     let millis = |flag: &str, default: Duration| {
         let value = flags.number::<u64>(flag)?;
@@ -57,7 +57,7 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
         listen_native: Vec::new(),
         advertise_client,
         advertise_peer,
-        client_tls: tls(flags, "", flags.is_set("client-cert-auth")?)?,
+        client_tls: tls_files(flags, "", flags.is_set("client-cert-auth")?)?,
         peer_tls,
         creates_authority: false,
         is_moved: flags.is_set("moved")?,
@@ -76,7 +76,7 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
     .check()
 }
 
-fn start_mode(
+fn bootstrap_mode(
     flags: &EtcdFlags,
     name: &str,
     advertise_peer: &[String],
@@ -112,7 +112,7 @@ fn peer_tls(
 ) -> Result<Option<PeerTlsFiles>, Failure> {
     let is_single_member =
         matches!(start, BootstrapMode::New(cluster) if cluster.members().count() == 1);
-    match tls(flags, "peer-", flags.is_set("peer-client-cert-auth")?)? {
+    match tls_files(flags, "peer-", flags.is_set("peer-client-cert-auth")?)? {
         Some(ClientTlsFiles { certificate, key, client_ca: Some(ca) }) => {
             Ok(Some(PeerTlsFiles { certificate, key, ca }))
         }
@@ -128,7 +128,7 @@ fn peer_tls(
     }
 }
 
-fn tls(
+fn tls_files(
     flags: &EtcdFlags,
     prefix: &str,
     requires_client_cert: bool,

@@ -20,13 +20,13 @@ enum FlagSupport {
     Rejected(&'static str, &'static str),
 }
 
-const DISK: &str = "Synod has its own storage engine";
-const LOGS: &str = "logs go to stderr; SYNOD_LOG sets the level";
-const CONNECTIONS: &str = "Synod uses its own connection settings";
+const OWN_STORAGE_ENGINE: &str = "Synod has its own storage engine";
+const LOGS_TO_STDERR: &str = "logs go to stderr; SYNOD_LOG sets the level";
+const OWN_CONNECTION_SETTINGS: &str = "Synod uses its own connection settings";
 const ALWAYS_ON: &str = "always enabled";
 const NO_V2: &str = "there is no v2 API";
-const DISCOVERY: &str = "list the members with --initial-cluster";
-const CRL: &str = "revoked certificates are not detected; issue a new CA instead";
+const NO_DISCOVERY: &str = "list the members with --initial-cluster";
+const NO_REVOCATION_LISTS: &str = "revoked certificates are not detected; issue a new CA instead";
 const CA_ONLY: &str = "access is controlled only by the CA";
 
 /// Each flag's name, whether it is boolean, and its handling. Sorted by name.
@@ -37,9 +37,9 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("auto-compaction-mode", false, Supported),
     ("auto-compaction-retention", false, Supported),
     ("auto-tls", true, Rejected("false", "create certificates and pass them with --cert-file")),
-    ("backend-batch-interval", false, Ignored(DISK)),
-    ("backend-batch-limit", false, Ignored(DISK)),
-    ("backend-bbolt-freelist-type", false, Ignored(DISK)),
+    ("backend-batch-interval", false, Ignored(OWN_STORAGE_ENGINE)),
+    ("backend-batch-limit", false, Ignored(OWN_STORAGE_ENGINE)),
+    ("backend-bbolt-freelist-type", false, Ignored(OWN_STORAGE_ENGINE)),
     ("bcrypt-cost", false, Ignored("Synod uses its own password hashing settings")),
     ("cert-file", false, Supported),
     ("cipher-suites", false, Ignored("only suites without known weakness are offered")),
@@ -47,28 +47,28 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("client-cert-allowed-hostname", false, Rejected("", CA_ONLY)),
     ("client-cert-auth", true, Supported),
     ("client-cert-file", false, Ignored("the member does not call itself")),
-    ("client-crl-file", false, Rejected("", CRL)),
+    ("client-crl-file", false, Rejected("", NO_REVOCATION_LISTS)),
     ("client-key-file", false, Ignored("the member does not call itself")),
     ("config-file", false, Rejected("", "give its settings as flags")),
     ("cors", false, Ignored("cross-origin requests are rejected")),
     ("data-dir", false, Supported),
-    ("debug", true, Ignored(LOGS)),
-    ("discovery", false, Rejected("", DISCOVERY)),
-    ("discovery-endpoints", false, Rejected("", DISCOVERY)),
-    ("discovery-fallback", false, Ignored(DISCOVERY)),
-    ("discovery-proxy", false, Ignored(DISCOVERY)),
-    ("discovery-srv", false, Rejected("", DISCOVERY)),
-    ("discovery-srv-name", false, Rejected("", DISCOVERY)),
-    ("discovery-token", false, Rejected("", DISCOVERY)),
+    ("debug", true, Ignored(LOGS_TO_STDERR)),
+    ("discovery", false, Rejected("", NO_DISCOVERY)),
+    ("discovery-endpoints", false, Rejected("", NO_DISCOVERY)),
+    ("discovery-fallback", false, Ignored(NO_DISCOVERY)),
+    ("discovery-proxy", false, Ignored(NO_DISCOVERY)),
+    ("discovery-srv", false, Rejected("", NO_DISCOVERY)),
+    ("discovery-srv-name", false, Rejected("", NO_DISCOVERY)),
+    ("discovery-token", false, Rejected("", NO_DISCOVERY)),
     ("election-timeout", false, Supported),
     ("enable-grpc-gateway", true, Ignored("the JSON API is not configurable")),
-    ("enable-log-rotation", true, Ignored(LOGS)),
+    ("enable-log-rotation", true, Ignored(LOGS_TO_STDERR)),
     ("enable-pprof", true, Ignored("use an external profiler")),
     ("enable-v2", true, Rejected("false", NO_V2)),
     ("feature-gates", false, Ignored("states are compared and watches report progress anyway")),
     ("force-new-cluster", true, Supported),
     ("grpc-keepalive-interval", false, Supported),
-    ("grpc-keepalive-min-time", false, Ignored(CONNECTIONS)),
+    ("grpc-keepalive-min-time", false, Ignored(OWN_CONNECTION_SETTINGS)),
     ("grpc-keepalive-timeout", false, Supported),
     ("heartbeat-interval", false, Supported),
     ("host-whitelist", false, Ignored("requests must name this machine")),
@@ -82,13 +82,13 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("listen-client-urls", false, Supported),
     ("listen-metrics-urls", false, Supported),
     ("listen-peer-urls", false, Supported),
-    ("log-format", false, Ignored(LOGS)),
+    ("log-format", false, Ignored(LOGS_TO_STDERR)),
     ("log-level", false, Supported),
-    ("log-outputs", false, Ignored(LOGS)),
-    ("log-package-levels", false, Ignored(LOGS)),
-    ("log-rotation-config-json", false, Ignored(LOGS)),
-    ("logger", false, Ignored(LOGS)),
-    ("max-concurrent-streams", false, Ignored(CONNECTIONS)),
+    ("log-outputs", false, Ignored(LOGS_TO_STDERR)),
+    ("log-package-levels", false, Ignored(LOGS_TO_STDERR)),
+    ("log-rotation-config-json", false, Ignored(LOGS_TO_STDERR)),
+    ("logger", false, Ignored(LOGS_TO_STDERR)),
+    ("max-concurrent-streams", false, Ignored(OWN_CONNECTION_SETTINGS)),
     ("max-learners", false, Rejected("1", "a cluster has one learner at a time")),
     ("max-request-bytes", false, Supported),
     ("max-snapshots", false, Ignored("two snapshots are kept")),
@@ -105,7 +105,7 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("peer-client-cert-auth", true, Supported),
     ("peer-client-cert-file", false, Ignored("one certificate serves both directions")),
     ("peer-client-key-file", false, Ignored("one certificate serves both directions")),
-    ("peer-crl-file", false, Rejected("", CRL)),
+    ("peer-crl-file", false, Rejected("", NO_REVOCATION_LISTS)),
     ("peer-key-file", false, Supported),
     ("peer-skip-client-san-verification", true, Ignored("access is controlled only by the CA")),
     ("peer-trusted-ca-file", false, Supported),
@@ -113,7 +113,7 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("proxy", false, Rejected("off", "proxy mode is not supported")),
     ("quota-backend-bytes", false, Supported),
     ("self-signed-cert-validity", false, Ignored("no self-signed certificates are generated")),
-    ("snapshot-catchup-entries", false, Ignored(DISK)),
+    ("snapshot-catchup-entries", false, Ignored(OWN_STORAGE_ENGINE)),
     ("snapshot-count", false, Ignored("a snapshot is taken when the log has grown by 64 MiB")),
     ("socket-reuse-address", true, Ignored(ALWAYS_ON)),
     ("socket-reuse-port", true, Rejected("false", "a port belongs to one member")),
@@ -124,8 +124,8 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("unsafe-no-fsync", true, Ignored("every write is synced")),
     ("v2-deprecation", false, Ignored(NO_V2)),
     ("wal-dir", false, Ignored("the log is stored in the data directory")),
-    ("warning-apply-duration", false, Ignored(LOGS)),
-    ("warning-unary-request-duration", false, Ignored(LOGS)),
+    ("warning-apply-duration", false, Ignored(LOGS_TO_STDERR)),
+    ("warning-unary-request-duration", false, Ignored(LOGS_TO_STDERR)),
     ("watch-progress-notify-interval", false, Supported),
 ];
 
@@ -189,18 +189,19 @@ impl EtcdFlags {
         let mut args = args.into_iter();
         while let Some(arg) = args.next() {
             let Some(flag_text) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-                return Err(usage(format!("{arg:?} is not a flag")));
+                return Err(usage_error(format!("{arg:?} is not a flag")));
             };
             let (name, value) = match flag_text.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (flag_text, None),
             };
-            let flag = find_flag(name).ok_or_else(|| usage(format!("unknown flag --{name}")))?;
+            let flag =
+                find_flag(name).ok_or_else(|| usage_error(format!("unknown flag --{name}")))?;
             let value = match (value, flag.1) {
                 (Some(value), _) => value,
                 (None, true) => "true".to_owned(),
                 (None, false) => {
-                    args.next().ok_or_else(|| usage(format!("--{name} needs a value")))?
+                    args.next().ok_or_else(|| usage_error(format!("--{name} needs a value")))?
                 }
             };
             flags.insert(&format!("--{name}"), flag, value, &mut ignored)?;
@@ -222,7 +223,9 @@ impl EtcdFlags {
     /// Parses a numeric flag.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let parse = |value: &str| {
-            value.parse().map_err(|_| usage(format!("--{name}: {value:?} is not a valid number")))
+            value
+                .parse()
+                .map_err(|_| usage_error(format!("--{name}: {value:?} is not a valid number")))
         };
         self.get(name).map(parse).transpose()
     }
@@ -232,7 +235,9 @@ impl EtcdFlags {
         match self.get(name) {
             None | Some("false" | "0" | "f" | "F" | "FALSE" | "False") => Ok(false),
             Some("true" | "1" | "t" | "T" | "TRUE" | "True") => Ok(true),
-            Some(other) => Err(usage(format!("--{name}: {other:?} is neither true nor false"))),
+            Some(other) => {
+                Err(usage_error(format!("--{name}: {other:?} is neither true nor false")))
+            }
         }
     }
 
@@ -248,7 +253,7 @@ impl EtcdFlags {
             Ignored(reason) => drop(ignored.insert(origin.to_owned(), (*reason).to_owned())),
             Rejected(allowed, _) if value == *allowed || value.is_empty() => {}
             Rejected(_, remedy) => {
-                return Err(usage(format!("{origin}={value} is not supported: {remedy}")));
+                return Err(usage_error(format!("{origin}={value} is not supported: {remedy}")));
             }
         }
         Ok(())
@@ -273,7 +278,7 @@ fn find_flag(name: &str) -> Option<&'static (&'static str, bool, FlagSupport)> {
     })
 }
 
-fn usage(message: impl std::fmt::Display) -> Failure {
+fn usage_error(message: impl std::fmt::Display) -> Failure {
     Failure::new(FailureKind::Usage, format!("{message}; nothing was started"))
 }
 

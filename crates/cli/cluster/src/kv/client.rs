@@ -11,19 +11,19 @@ use synod_store::{
     RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse,
 };
 
+use crate::pbft_args::store_failure;
 use crate::signers::ResponseSigners;
-use crate::trust::store_failure;
 
 /// The extra time to wait for the remaining members. A liar is detected only if its response
 /// arrives.
-const LINGER: Duration = Duration::from_millis(100);
+const LATE_RESPONSE_WAIT: Duration = Duration::from_millis(100);
 
 /// The initial page size, which is reduced if a response would be too large.
 const PAGE_KEYS: usize = 4096;
 
 /// A verifying client of the keyspace that the etcd API serves.
 pub(crate) struct VerifiedKvClient {
-    pub(crate) quorum: PbftClient,
+    pub(crate) client: PbftClient,
     pub(crate) keyspace: KeyspaceId,
 }
 
@@ -38,15 +38,15 @@ pub(super) struct ChangePage {
 impl VerifiedKvClient {
     /// Looks up the keyspace. It always exists, so `create_keyspace` also works with a read-only
     /// signing key.
-    pub(crate) async fn open(quorum: PbftClient) -> Result<Self> {
+    pub(crate) async fn open(client: PbftClient) -> Result<Self> {
         let synod_etcd::EtcdFrontOptions { keyspace, quota_bytes, .. } =
             synod_etcd::EtcdFrontOptions::default();
-        let found =
-            quorum.create_keyspace(&keyspace, quota_bytes).await.map_err(|error| match error {
+        let keyspace_id =
+            client.create_keyspace(&keyspace, quota_bytes).await.map_err(|error| match error {
                 StoreError::Unknown { reason } => StoreError::Unreachable { reason },
                 other => other,
             });
-        Ok(Self { keyspace: found.map_err(|error| store_failure(&error))?, quorum })
+        Ok(Self { keyspace: keyspace_id.map_err(|error| store_failure(&error))?, client })
     }
 
     /// Reads all keys of the range at one revision.
@@ -80,7 +80,7 @@ impl VerifiedKvClient {
         let mut put = Put::new(self.keyspace, key, value);
         if let Some(ttl) = ttl {
             let lease =
-                self.quorum.lease_grant(None, ttl).await.map_err(|error| store_failure(&error))?;
+                self.client.lease_grant(None, ttl).await.map_err(|error| store_failure(&error))?;
             put = put.with_lease(lease.id);
         }
         let (response, signers) = self.write(Op::Put(put)).await?;
@@ -149,9 +149,10 @@ impl VerifiedKvClient {
     }
 
     async fn call(&self, call: PbftCall) -> Result<(CallResult, ResponseSigners), StoreError> {
-        let (response, mut signers) =
-            ResponseSigners::split(self.quorum.call_and_collect_all(call, LINGER).await?);
-        signers.add_dissenters(self.quorum.faulty_members());
+        let (response, mut signers) = ResponseSigners::split(
+            self.client.call_and_collect_all(call, LATE_RESPONSE_WAIT).await?,
+        );
+        signers.add_dissenters(self.client.faulty_members());
         Ok((response, signers))
     }
 }

@@ -11,8 +11,8 @@ use synod_term::OutputFormat;
 use super::client::{ChangePage, VerifiedKvClient};
 use super::{KvPrinter, kv_json, kv_line};
 use crate::bytes;
+use crate::pbft_args::{describe_error, store_failure};
 use crate::signers::ResponseSigners;
-use crate::trust::{describe_error, store_failure};
 
 /// The delay after an empty poll. Unrelated keys may change constantly, and each poll costs the
 /// cluster a batch.
@@ -25,11 +25,11 @@ pub(super) async fn run(
     printer: KvPrinter,
     range: KeyRange,
     from: Option<Revision>,
-    keys: &VerifiedKvClient,
+    store: &VerifiedKvClient,
 ) -> Result<()> {
     tokio::select! {
         biased;
-        result = follow(printer, range, from, keys) => result,
+        result = follow(printer, range, from, store) => result,
         () = printer.terminal.stdout_closed() => Ok(()),
     }
 }
@@ -38,14 +38,14 @@ async fn follow(
     printer: KvPrinter,
     range: KeyRange,
     mut from: Option<Revision>,
-    keys: &VerifiedKvClient,
+    store: &VerifiedKvClient,
 ) -> Result<()> {
     let mut is_announced = false;
     // The number of events at revision `from` that earlier pages contained.
-    let mut printed = 0;
+    let mut events_to_skip = 0;
     loop {
-        let (ChangePage { events, revision, is_caught_up }, signers) = match keys
-            .changes(&range, from, printed)
+        let (ChangePage { events, revision, is_caught_up }, signers) = match store
+            .changes(&range, from, events_to_skip)
             .await
         {
             Ok(response) => response,
@@ -58,9 +58,12 @@ async fn follow(
             }
             Err(error) => return Err(watch_error(&error).into()),
         };
-        let next = Revision::new(revision.get().saturating_add(1)).max(from.unwrap_or_default());
+        let next_revision =
+            Revision::new(revision.get().saturating_add(1)).max(from.unwrap_or_default());
         if !std::mem::replace(&mut is_announced, true) {
-            printer.terminal.info(&format!("watching from revision {}", from.unwrap_or(next)));
+            printer
+                .terminal
+                .info(&format!("watching from revision {}", from.unwrap_or(next_revision)));
         }
         events.iter().try_for_each(|event| {
             printer.terminal.print(&format_event(printer.output, event, &signers))
@@ -69,12 +72,14 @@ async fn follow(
             true => tokio::time::sleep(IDLE_DELAY).await,
             false => signers.print(&printer.terminal),
         }
-        let unfinished = events.iter().filter(|event| event.kv.mod_revision > revision).count();
-        printed = if from == Some(next) { printed } else { 0 };
-        printed = printed.saturating_add(u32::try_from(unfinished).unwrap_or(u32::MAX));
-        from = Some(next);
+        let partial_revision_events =
+            events.iter().filter(|event| event.kv.mod_revision > revision).count();
+        events_to_skip = if from == Some(next_revision) { events_to_skip } else { 0 };
+        events_to_skip = events_to_skip
+            .saturating_add(u32::try_from(partial_revision_events).unwrap_or(u32::MAX));
+        from = Some(next_revision);
         if is_caught_up {
-            keys.quorum.wait_for_revision(keys.keyspace, next).await;
+            store.client.wait_for_revision(store.keyspace, next_revision).await;
         }
     }
 }

@@ -11,8 +11,8 @@ use synod_term::{Exit, OutputFormat};
 
 use super::RosterArgs;
 use super::change::RosterChangeCommand;
+use crate::pbft_args::{require_weak_quorum, store_failure};
 use crate::signers::ResponseSigners;
-use crate::trust::{require_witnesses, store_failure};
 
 enum EndorseOutcome {
     /// This endorsement was counted, and may have been the last one needed.
@@ -25,18 +25,18 @@ pub(super) async fn run(
     args: &RosterArgs,
     change: &RosterChangeCommand,
 ) -> Result<Exit> {
-    let before = require_witnesses(args.roster.query_members().await?)?;
-    let next = change.next_roster(&before.epochs)?;
+    let cluster_status = require_weak_quorum(args.roster.query_members().await?)?;
+    let next = change.next_roster(&cluster_status.epochs)?;
     // Check this before the signing key, which the change may have retired.
-    let (outcome, notes) = match next == before.epochs.current().roster {
+    let (outcome, notes) = match next == cluster_status.epochs.current().roster {
         true => (EndorseOutcome::AlreadyInForce, Vec::new()),
         false => {
-            let signer = signer_name(args, &before.epochs)?;
+            let signer = signer_name(args, &cluster_status.epochs)?;
             if !args.force {
-                check_quorum(&before, &next)?;
+                check_quorum(&cluster_status, &next)?;
             }
-            let outcome = endorse(args, change, before.epochs.clone(), &next).await?;
-            (outcome, competing_change_notes(&before.endorsements(), signer, next.digest()))
+            let outcome = endorse(args, change, cluster_status.epochs.clone(), &next).await?;
+            (outcome, competing_change_notes(&cluster_status.endorsements(), signer, next.digest()))
         }
     };
     match args.output {
@@ -67,10 +67,10 @@ fn signer_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str,
 
 /// Fails if `next` would lack a quorum, since the change could then never be reverted. Counts only
 /// members that already run as `next` lists them.
-fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure> {
-    let current = &survey.epochs.current().roster;
+fn check_quorum(cluster_status: &PbftClusterStatus, next: &Roster) -> Result<(), Failure> {
+    let current = &cluster_status.epochs.current().roster;
     let unavailable_reason = |member: &RosterMember| {
-        let reason = match (current.member(member.id), survey.condition(member)) {
+        let reason = match (current.member(member.id), cluster_status.condition(member)) {
             (None, _) => "is new",
             (Some(existing), _) if existing != member => "must be restarted after the change",
             (_, MemberCondition::Unresponsive) => "does not respond",
@@ -91,7 +91,7 @@ fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure
          or replace one that is lost with `synod roster replace-member`; --force endorses anyway",
         missing.join("; ")
     );
-    let kind = if survey.response_count() < current.quorum() {
+    let kind = if cluster_status.response_count() < current.quorum() {
         FailureKind::Unreachable
     } else {
         FailureKind::Conflict
@@ -125,10 +125,10 @@ async fn endorse(
     epochs: EpochChain,
     next: &Roster,
 ) -> Result<EndorseOutcome> {
-    let quorum = args.signing.connect(epochs.clone()).await?;
+    let client = args.signing.connect(epochs.clone()).await?;
     // `next` is based on `epochs`. Endorsing it in a later epoch would revert another change.
-    let response = match quorum.epochs() == epochs {
-        true => quorum.endorse(next.clone()).await.map_err(|error| store_failure(&error)),
+    let response = match client.epochs() == epochs {
+        true => client.endorse(next.clone()).await.map_err(|error| store_failure(&error)),
         false => Err(Failure::new(
             FailureKind::Conflict,
             "nothing was endorsed: the roster has changed meanwhile; try again",

@@ -12,15 +12,18 @@ use crate::evidence;
 /// Prints the roster. Exits with 1 if no quorum responds, like `synod doctor`.
 pub(super) fn run(
     session: &CliSession,
-    survey: &PbftClusterStatus,
+    cluster_status: &PbftClusterStatus,
     output: OutputFormat,
 ) -> Result<Exit> {
     let terminal = session.terminal;
     match output {
-        OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&to_json(survey))?)?,
-        OutputFormat::Table => terminal.print(&to_text(survey, &terminal.for_stdout()))?,
+        OutputFormat::Json => {
+            terminal.print(&serde_json::to_string_pretty(&to_json(cluster_status))?)?
+        }
+        OutputFormat::Table => terminal.print(&to_text(cluster_status, &terminal.for_stdout()))?,
     }
-    let (responses, needed) = (survey.response_count(), survey.epochs.current().roster.quorum());
+    let (responses, needed) =
+        (cluster_status.response_count(), cluster_status.epochs.current().roster.quorum());
     if responses < needed {
         terminal.error(&format!(
             "no quorum: only {responses} of the required {needed} members responded"
@@ -30,8 +33,8 @@ pub(super) fn run(
     Ok(Exit::Success)
 }
 
-fn to_text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
-    let committee = survey.epochs.current();
+fn to_text(cluster_status: &PbftClusterStatus, terminal: &Terminal) -> String {
+    let committee = cluster_status.epochs.current();
     let roster = &committee.roster;
     let header = format!(
         "cluster {} ({:?}), epoch {}: {} members, f = {}, quorum {}",
@@ -42,26 +45,27 @@ fn to_text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
         roster.max_faulty(),
         roster.quorum()
     );
-    let mut parts = vec![header, member_table(survey).render(terminal, usize::MAX).join("\n")];
+    let mut parts =
+        vec![header, member_table(cluster_status).render(terminal, usize::MAX).join("\n")];
     if !roster.clients().is_empty() {
         parts.push(client_table(roster.clients()).render(terminal, usize::MAX).join("\n"));
     }
-    if let pending @ [_, ..] = &*survey.endorsements() {
+    if let pending @ [_, ..] = &*cluster_status.endorsements() {
         parts.push(
             endorsement_table(pending, roster.quorum()).render(terminal, usize::MAX).join("\n"),
         );
     }
-    if !survey.evidence.is_empty() {
-        parts.push(evidence::table(survey).render(terminal, usize::MAX).join("\n"));
+    if !cluster_status.evidence.is_empty() {
+        parts.push(evidence::table(cluster_status).render(terminal, usize::MAX).join("\n"));
     }
     parts.join("\n\n")
 }
 
-fn member_table(survey: &PbftClusterStatus) -> Table<9> {
+fn member_table(cluster_status: &PbftClusterStatus) -> Table<9> {
     let header =
         ["MEMBER", "STATE", "VIEW", "EXECUTED", "STABLE", "KEY", "OPERATOR", "ADDRESS", "NOTE"];
     let mut table = Table::new(header);
-    for (member, response) in &survey.members {
+    for (member, response) in &cluster_status.members {
         let status = response.as_ref().ok().map(|overview| overview.status);
         let counters =
             status.map(|status| [status.view.get(), status.executed.get(), status.stable.get()]);
@@ -70,14 +74,14 @@ fn member_table(survey: &PbftClusterStatus) -> Table<9> {
         };
         table.add_row([
             member.name.as_str().into(),
-            state_cell(survey.condition(member)),
+            state_cell(cluster_status.condition(member)),
             counter(0),
             counter(1),
             counter(2),
             format!("{:?}", member.key).into(),
             if member.operator.is_empty() { "-" } else { &member.operator }.into(),
             member.client_address.as_str().into(),
-            member_note(survey, member, response).into(),
+            member_note(cluster_status, member, response).into(),
         ]);
     }
     table
@@ -95,14 +99,14 @@ fn state_cell(condition: MemberCondition) -> TableCell {
 }
 
 fn member_note(
-    survey: &PbftClusterStatus,
+    cluster_status: &PbftClusterStatus,
     member: &RosterMember,
     response: &Result<PbftOverview, String>,
 ) -> String {
-    let lied = survey.has_equivocated(member).then(|| "has lied".to_owned());
-    let silence = survey.silent_for(member).filter(|time| time.as_secs() > 0);
+    let equivocation_note = cluster_status.has_equivocated(member).then(|| "has lied".to_owned());
+    let silence = cluster_status.silent_for(member).filter(|time| time.as_secs() > 0);
     let silence = silence.map(|time| format!("not seen by its peers for {} s", time.as_secs()));
-    [lied, silence, response.as_ref().err().cloned()]
+    [equivocation_note, silence, response.as_ref().err().cloned()]
         .into_iter()
         .flatten()
         .collect::<Vec<_>>()
@@ -137,8 +141,8 @@ fn access_name(access: AccessLevel) -> &'static str {
     }
 }
 
-fn to_json(survey: &PbftClusterStatus) -> Value {
-    let committee = survey.epochs.current();
+fn to_json(cluster_status: &PbftClusterStatus) -> Value {
+    let committee = cluster_status.epochs.current();
     let roster = &committee.roster;
     let client = |RosterClient { name, key, access }: &RosterClient| json!({ "name": name, "key": key.to_string(), "access": access_name(*access) });
     let endorsement =
@@ -149,17 +153,17 @@ fn to_json(survey: &PbftClusterStatus) -> Value {
         "epoch": committee.epoch.get(),
         "f": roster.max_faulty(),
         "quorum": roster.quorum(),
-        "view": survey.view().map(View::get),
-        "primary": survey.view().map(|view| &roster.primary(view).name),
-        "members": Value::from_iter(survey.members.iter().map(|(member, response)| member_json(survey, member, response))),
+        "view": cluster_status.view().map(View::get),
+        "primary": cluster_status.view().map(|view| &roster.primary(view).name),
+        "members": Value::from_iter(cluster_status.members.iter().map(|(member, response)| member_json(cluster_status, member, response))),
         "clients": Value::from_iter(roster.clients().iter().map(client)),
-        "endorsements": Value::from_iter(survey.endorsements().into_iter().map(endorsement)),
-        "evidence": evidence::list_json(survey),
+        "endorsements": Value::from_iter(cluster_status.endorsements().into_iter().map(endorsement)),
+        "evidence": evidence::list_json(cluster_status),
     })
 }
 
 fn member_json(
-    survey: &PbftClusterStatus,
+    cluster_status: &PbftClusterStatus,
     member: &RosterMember,
     response: &Result<PbftOverview, String>,
 ) -> Value {
@@ -171,11 +175,11 @@ fn member_json(
         "peer": member.peer_address,
         "client": member.client_address,
         "operator": Some(&member.operator).filter(|operator| !operator.is_empty()),
-        "state": survey.condition(member).to_string().replace(' ', "-"),
+        "state": cluster_status.condition(member).to_string().replace(' ', "-"),
         "view": status.map(|status| status.view.get()),
         "executed": status.map(|status| status.executed.get()),
         "stable": status.map(|status| status.stable.get()),
-        "unheard_ms": survey.silent_for(member).and_then(|time| u64::try_from(time.as_millis()).ok()),
+        "unheard_ms": cluster_status.silent_for(member).and_then(|time| u64::try_from(time.as_millis()).ok()),
         "error": response.as_ref().err(),
     })
 }

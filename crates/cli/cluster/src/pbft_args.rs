@@ -82,20 +82,22 @@ pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
 }
 
 /// Fails unless f + 1 members responded, so that at least one response is honest.
-pub(crate) fn require_witnesses(survey: PbftClusterStatus) -> Result<PbftClusterStatus, Failure> {
+pub(crate) fn require_weak_quorum(
+    cluster_status: PbftClusterStatus,
+) -> Result<PbftClusterStatus, Failure> {
     let (responses, needed) =
-        (survey.response_count(), survey.epochs.current().roster.weak_quorum());
+        (cluster_status.response_count(), cluster_status.epochs.current().roster.weak_quorum());
     if responses >= needed {
-        return Ok(survey);
+        return Ok(cluster_status);
     }
-    let errors = survey.members.iter();
+    let errors = cluster_status.members.iter();
     let errors = errors.filter_map(|(member, response)| {
         Some(format!("{}: {}", member.name, response.as_ref().err()?))
     });
     let message = format!(
         "{responses} of {} members responded, but {needed} are required ({}); nothing was \
          changed. Check that the members run, and that the roster has their addresses",
-        survey.members.len(),
+        cluster_status.members.len(),
         errors.collect::<Vec<_>>().join("; ")
     );
     Err(Failure::new(FailureKind::Unreachable, message))
