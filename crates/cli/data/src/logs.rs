@@ -87,28 +87,30 @@ pub fn run(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
     let dir = session.data_dir.path();
     let reader = LogReader::new(dir);
-    let stored = reader.services()?;
+    let logged_services = reader.services()?;
     let client = AdminClient::new(&session.data_dir.socket());
     let CliSession { data_dir, terminal } = session;
     let probe = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     let is_running = matches!(probe, Ok(true));
-    let found = match probe {
+    let selection = match probe {
         Ok(_) => select_running(&client, args).await,
         Err(error) => Err(error),
     };
-    let (app, services) = match found {
+    let (app, services) = match selection {
         // Logs are on disk, so they are readable without a running app or daemon.
         Err(error)
             if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
         {
-            let Some((app, services)) = select_stored(&stored, args)? else { return Err(error) };
+            let Some((app, services)) = select_stored(&logged_services, args)? else {
+                return Err(error);
+            };
             if !offline::is_running(dir, &app)? {
                 let message = format!("{app} is not running; showing its stored logs");
                 session.terminal.info(&message);
             }
             (app, services)
         }
-        found => found?,
+        selection => selection?,
     };
     let since_ms = args.since.map(unix_ms_ago).transpose()?;
     let (tail, follow) = (args.tail, args.follow);
@@ -148,10 +150,10 @@ async fn print_logs(
         Some(len) => Some(LogTail::read(&reader, &query, len).await.context(READ_ERROR)?),
         None => None,
     };
-    let mut pending = VecDeque::new();
+    let mut pending_records = VecDeque::new();
     if let Some(records) = records.as_mut().filter(|_| has_records) {
         records.skip_before(tail.as_ref().map_or(0, LogTail::since_us) / 1000);
-        pending = records.backlog().await?.into();
+        pending_records = records.backlog().await?.into();
         if records.is_truncated && query.tail.is_none() {
             terminal.info(
                 "showing only the newest OpenTelemetry log records; add filters to find \
@@ -159,14 +161,14 @@ async fn print_logs(
             );
         }
     }
-    let tail = tail.filter(|_| trace_filter.is_some() || !pending.is_empty());
-    let mut start = tail.map(|tail| tail.trim(&mut pending)).unwrap_or_default();
+    let tail = tail.filter(|_| trace_filter.is_some() || !pending_records.is_empty());
+    let mut tail_start = tail.map(|tail| tail.trim(&mut pending_records)).unwrap_or_default();
     if trace_filter.is_some() {
         // Filter here, because the reader would drop continuation lines such as stack traces.
         (query.filter.text, query.filter.trace, query.tail) = (None, None, None);
-        query.since_ms = query.since_ms.max(Some(start.at_us / 1000));
+        query.since_ms = query.since_ms.max(Some(tail_start.at_us / 1000));
     }
-    let mut has_output = !pending.is_empty();
+    let mut has_output = !pending_records.is_empty();
     let follow = query.follow;
     let mut lines = reader.query(query).context(READ_ERROR)?;
     loop {
@@ -177,14 +179,14 @@ async fn print_logs(
             Err(_) => continue,
         };
         let until_us = line.as_ref().map_or(u64::MAX, |line| line.at_us);
-        let due = pending.partition_point(|log| log.at_us <= until_us);
-        pending.drain(..due).try_for_each(|log| print_record(&log, output, terminal))?;
+        let due = pending_records.partition_point(|log| log.at_us <= until_us);
+        pending_records.drain(..due).try_for_each(|log| print_record(&log, output, terminal))?;
         let Some(line) = line else { break };
-        if start.accept(&line, trace_filter.as_mut()) {
+        if tail_start.accept(&line, trace_filter.as_mut()) {
             has_output = true;
             print_line(&line, output, terminal)?;
         }
-        if follow && pending.is_empty() {
+        if follow && pending_records.is_empty() {
             break;
         }
     }
@@ -199,7 +201,7 @@ async fn print_logs(
     }
     let follow_lines = async {
         while let Some(line) = lines.next().await.context(READ_ERROR)? {
-            if start.accept(&line, trace_filter.as_mut()) {
+            if tail_start.accept(&line, trace_filter.as_mut()) {
                 print_line(&line, output, terminal)?;
             }
         }

@@ -274,9 +274,9 @@ async fn start(
     let deadline = Instant::now() + wait;
     // An idempotency key makes it safe to retry a request whose outcome is unknown.
     let key = key.map_or_else(new_key, |key| Ok(key.to_owned()))?;
-    let keyed = target_app.with_idempotency_key(&key);
+    let idempotent_target = target_app.with_idempotency_key(&key);
     let mut status: Box<RawValue> = loop {
-        match keyed.api().start_saga(saga, input).await {
+        match idempotent_target.api().start_saga(saga, input).await {
             Err(error)
                 if kind_of(&error) == FailureKind::Unreachable && Instant::now() < deadline =>
             {

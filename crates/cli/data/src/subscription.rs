@@ -121,16 +121,16 @@ async fn list(session: &CliSession, target: &TargetApp, output: OutputFormat) ->
         let response = target.api().list_subscriptions_json().await?;
         return Ok(terminal.print(&serde_json::to_string_pretty(&response)?)?);
     }
-    let all = target.api().list_subscriptions().await?.subscriptions;
-    if all.is_empty() {
+    let subscriptions = target.api().list_subscriptions().await?.subscriptions;
+    if subscriptions.is_empty() {
         let message = format!("{} has no subscriptions; define them in its manifest", target.app);
         terminal.info(&message);
         return Ok(());
     }
     let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "REASON"]);
     // Notes go below the table, because its last column is truncated to the terminal's width.
-    let notes: Vec<String> = all.iter().flat_map(notes).collect();
-    for status in all {
+    let notes: Vec<String> = subscriptions.iter().flat_map(notes).collect();
+    for status in subscriptions {
         let reason = status_reason(&status);
         table.add_row([
             status.name.into(),
@@ -171,8 +171,8 @@ async fn show(
         let held: Vec<String> = status.held.iter().map(u64::to_string).collect();
         row("held by", held.join(" "));
     }
-    if let Some(waits) = &status.wait_reason {
-        row("waits", waits.clone());
+    if let Some(wait_reason) = &status.wait_reason {
+        row("waits", wait_reason.clone());
     }
     if let Some(failure) = &status.failure {
         let synod_events::DeliveryFailure { position, reason, attempt, at_ms } = failure;
@@ -240,8 +240,8 @@ fn status_reason(status: &SubscriptionStatus) -> String {
         return blocked.to_string();
     }
     // An older daemon does not report `blocked`.
-    if let Some(waits) = &status.wait_reason {
-        return waits.clone();
+    if let Some(wait_reason) = &status.wait_reason {
+        return wait_reason.clone();
     }
     if let [first, ..] = status.held.as_slice() {
         return format!("event {first} holds its key until it is retried or skipped");
@@ -311,14 +311,14 @@ pub(crate) fn describe_move(
 }
 
 async fn fetch_dead_letters(target: &TargetApp, name: &str) -> Result<Vec<DeadLetter>> {
-    let mut all: Vec<DeadLetter> = Vec::new();
+    let mut letters: Vec<DeadLetter> = Vec::new();
     loop {
-        let after = all.last().map_or(0, |last| last.position);
+        let after = letters.last().map_or(0, |last| last.position);
         let dead = target.api().list_dead_letters(name, after).await?.dead;
         if dead.is_empty() {
-            return Ok(all);
+            return Ok(letters);
         }
-        all.extend(dead);
+        letters.extend(dead);
     }
 }
 

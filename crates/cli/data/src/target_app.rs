@@ -50,9 +50,10 @@ impl TargetApp {
         let target = Self { app, is_running: false, client, started_daemon };
         let running = target.client.list_apps().await?;
         // An app with the same name that runs from another manifest does not match.
-        let is_other = running.iter().any(|running| running.app == target.app);
-        let first = EventParams { limit: Some(1), ..Default::default() };
-        if !is_other && target.api().list_events(&first).await.is_ok() {
+        let runs_from_other_manifest = running.iter().any(|running| running.app == target.app);
+        let first_event_params = EventParams { limit: Some(1), ..Default::default() };
+        if !runs_from_other_manifest && target.api().list_events(&first_event_params).await.is_ok()
+        {
             return Ok(target);
         }
         target.close(session).await?;

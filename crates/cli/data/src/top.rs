@@ -149,9 +149,9 @@ fn rows(before: &UsageSnapshot, now: &UsageSnapshot) -> Vec<TopRow> {
 /// The time between two samples, in seconds.
 struct SampleInterval {
     /// The period that the request counters cover.
-    requests: f64,
+    request_seconds: f64,
     /// The period that the instances' CPU times cover.
-    instances: f64,
+    cpu_seconds: f64,
 }
 
 impl SampleInterval {
@@ -159,10 +159,10 @@ impl SampleInterval {
         let seconds = |from: u64, to: u64| to.saturating_sub(from).max(1) as f64 / 1e3;
         // After an idle period `counted_ms` is stale, but the first sample misses at most the
         // reporting lag.
-        let counted = before.counted_ms.max(before.at_ms.saturating_sub(REPORT_LAG_MS));
+        let counted_until_ms = before.counted_ms.max(before.at_ms.saturating_sub(REPORT_LAG_MS));
         Self {
-            requests: seconds(counted, now.counted_ms),
-            instances: seconds(before.at_ms, now.at_ms),
+            request_seconds: seconds(counted_until_ms, now.counted_ms),
+            cpu_seconds: seconds(before.at_ms, now.at_ms),
         }
     }
 }
@@ -185,7 +185,7 @@ impl TopRow {
         };
         let requests = now.requests - before.map_or(0, |before| before.requests);
         let errors = now.errors.saturating_sub(before.map_or(0, |before| before.errors));
-        let earlier = |usage: &InstanceUsageReport| {
+        let previous_cpu_us = |usage: &InstanceUsageReport| {
             let instances = before.map_or(&[][..], |before| &before.instances[..]);
             instances.iter().find(|before| before.instance == usage.instance)?.cpu_us
         };
@@ -193,17 +193,19 @@ impl TopRow {
         let cpu_us = now
             .instances
             .iter()
-            .filter_map(|usage| Some(usage.cpu_us?.saturating_sub(earlier(usage)?)));
+            .filter_map(|usage| Some(usage.cpu_us?.saturating_sub(previous_cpu_us(usage)?)));
         Self {
             app: now.app.clone(),
             service: now.service.clone(),
             instances: now.instances.len(),
             ready: now.instances.iter().filter(|usage| usage.ready).count(),
-            requests_per_s: round_to_hundredths(requests as f64 / interval.requests),
-            errors_per_s: round_to_hundredths(errors as f64 / interval.requests),
+            requests_per_s: round_to_hundredths(requests as f64 / interval.request_seconds),
+            errors_per_s: round_to_hundredths(errors as f64 / interval.request_seconds),
             p50_ms: quantile(0.5, &latencies, bounds_us).map(round_to_hundredths),
             p99_ms: quantile(0.99, &latencies, bounds_us).map(round_to_hundredths),
-            cpu_percent: round_to_hundredths(cpu_us.sum::<u64>() as f64 / 1e4 / interval.instances),
+            cpu_percent: round_to_hundredths(
+                cpu_us.sum::<u64>() as f64 / 1e4 / interval.cpu_seconds,
+            ),
             memory_bytes: now.instances.iter().filter_map(|usage| usage.memory_bytes).sum(),
             open_files: now.instances.iter().filter_map(|usage| usage.open_files).sum(),
             restarts: now.instances.iter().map(|usage| usage.restarts).sum(),

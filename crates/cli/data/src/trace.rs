@@ -289,7 +289,7 @@ fn table(traces: &[TraceSummary]) -> Table<7> {
 /// Formats a trace as one line, for `--follow`.
 fn format_line(trace: &TraceSummary, terminal: &Terminal) -> String {
     use synod_term::printable;
-    let failed = match trace.errors {
+    let error_suffix = match trace.errors {
         0 => String::new(),
         1 => terminal.paint(Tone::Error, " 1 error"),
         errors => terminal.paint(Tone::Error, &format!(" {errors} errors")),
@@ -297,7 +297,7 @@ fn format_line(trace: &TraceSummary, terminal: &Terminal) -> String {
     let TraceSummary { trace_id, service, operation, .. } = trace;
     let time = terminal.paint(Tone::Dim, &format_time_us(trace.start_us));
     let label = printable(&format!("{service} {operation}"), false);
-    format!("{time} {trace_id} {:>7} {label}{failed}", format_duration_us(trace.duration_us))
+    format!("{time} {trace_id} {:>7} {label}{error_suffix}", format_duration_us(trace.duration_us))
 }
 
 /// Formats a duration with about three digits.

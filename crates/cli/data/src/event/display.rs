@@ -34,7 +34,7 @@ impl EventView {
         if subject.is_empty() { self.attribute("source") } else { subject }
     }
 
-    pub(super) fn kind(&self) -> String {
+    pub(super) fn event_type(&self) -> String {
         self.attribute("type")
     }
 
@@ -62,7 +62,7 @@ impl EventView {
 
     /// Returns the position, time, type and stream.
     pub(crate) fn columns(&self) -> [String; 4] {
-        [self.attribute("position"), self.time_attribute("time"), self.kind(), self.stream()]
+        [self.attribute("position"), self.time_attribute("time"), self.event_type(), self.stream()]
     }
 
     /// Formats a line of `synod event follow`, with control characters escaped.
@@ -95,7 +95,7 @@ pub(super) fn scheduled_table(events: &[EventView], terminal: &Terminal) -> Stri
             event.time_attribute("notbefore").into(),
             event.source().into(),
             event.id().into(),
-            event.kind().into(),
+            event.event_type().into(),
             event.stream().into(),
             data.into(),
         ]);

@@ -167,8 +167,8 @@ impl EventFilterArgs {
     /// Checks both stream and type, for results that the daemon has not filtered by type.
     fn matches(&self, event: &EventView) -> bool {
         let matches_type = |kind: &String| match kind.strip_suffix('*') {
-            Some(prefix) => event.kind().starts_with(prefix),
-            None => event.kind() == *kind,
+            Some(prefix) => event.event_type().starts_with(prefix),
+            None => event.event_type() == *kind,
         };
         self.matches_stream(event) && self.kind.as_ref().is_none_or(matches_type)
     }

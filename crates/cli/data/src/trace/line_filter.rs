@@ -22,7 +22,7 @@ pub(crate) struct TraceLineFilter {
     /// Lowercase strings that a line must all contain.
     needles: Vec<String>,
     /// The previous line of each `(instance, is_stderr)`, if it was accepted.
-    last: HashMap<(String, bool), AcceptedLine>,
+    last_accepted: HashMap<(String, bool), AcceptedLine>,
 }
 
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ struct AcceptedLine {
 impl TraceLineFilter {
     pub(crate) fn new(trace: &str, text: Option<&str>) -> Self {
         let needles = [Some(trace), text].into_iter().flatten().map(str::to_ascii_lowercase);
-        Self { needles: needles.collect(), last: HashMap::new() }
+        Self { needles: needles.collect(), last_accepted: HashMap::new() }
     }
 
     /// Returns whether `line` matches by itself, rather than as a continuation.
@@ -47,14 +47,14 @@ impl TraceLineFilter {
 
     pub(crate) fn accept(&mut self, line: &LogLine) -> bool {
         let key = (line.instance.clone(), line.stream == LogStream::Stderr);
-        let last = self.last.remove(&key);
+        let last = self.last_accepted.remove(&key);
         let last = last.filter(|last| last.is_continued_by(line));
         if last.is_none() && !self.matches(line) {
             return false;
         }
         let is_in_traceback = line.text.starts_with(TRACEBACK)
             || is_indented(&line.text) && last.is_some_and(|last| last.is_in_traceback);
-        self.last.insert(key, AcceptedLine { at_us: line.at_us, is_in_traceback });
+        self.last_accepted.insert(key, AcceptedLine { at_us: line.at_us, is_in_traceback });
         true
     }
 }
@@ -62,13 +62,17 @@ impl TraceLineFilter {
 impl AcceptedLine {
     fn is_continued_by(self, line: &LogLine) -> bool {
         let text = &line.text;
-        let kind = text.split(':').next().filter(|kind| !kind.contains(' ')).unwrap_or_default();
+        let exception_type = text
+            .split(':')
+            .next()
+            .filter(|exception_type| !exception_type.contains(' '))
+            .unwrap_or_default();
         let is_stack_line = self.is_in_traceback
             || text.is_empty()
             || is_indented(text)
             || CHAIN_PREFIXES.iter().any(|start| text.starts_with(start))
-            || kind.ends_with("Error")
-            || kind.ends_with("Exception");
+            || exception_type.ends_with("Error")
+            || exception_type.ends_with("Exception");
         let is_recent = line.at_us.saturating_sub(self.at_us) <= GAP_MAX_US;
         line.continued || is_stack_line && is_recent && line.raw.is_none()
     }
