@@ -54,7 +54,7 @@ pub(crate) fn save(
     fs::create_dir_all(dir)
         .with_context(|| format!("failed to create directory {}", dir.display()))?;
     let [script, svg, html] =
-        ["json", "svg", "html"].map(|kind| dir.join(format!("{name}.{kind}")));
+        ["json", "svg", "html"].map(|extension| dir.join(format!("{name}.{extension}")));
     write_script(&script, &failure.script)?;
     failure.path = Some(script.clone());
     let caption = caption(failure);

@@ -12,7 +12,7 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 
 pub(crate) struct SeedProgress {
     terminal: Terminal,
-    is_on: bool,
+    is_enabled: bool,
     total: u64,
     started: Instant,
     last_drawn: Option<Instant>,
@@ -20,15 +20,15 @@ pub(crate) struct SeedProgress {
 
 impl SeedProgress {
     pub(crate) fn new(terminal: Terminal, is_wanted: bool, total: u64) -> Self {
-        let is_on = is_wanted && terminal.can_redraw();
-        Self { terminal, is_on, total, started: Instant::now(), last_drawn: None }
+        let is_enabled = is_wanted && terminal.can_redraw();
+        Self { terminal, is_enabled, total, started: Instant::now(), last_drawn: None }
     }
 
     pub(crate) fn show(&mut self, done: u64, failed: usize) {
         let now = Instant::now();
         let elapsed = now - self.started;
         let is_due = self.last_drawn.is_none_or(|drawn| now - drawn >= REDRAW_INTERVAL);
-        if !self.is_on || elapsed < INITIAL_DELAY || !is_due {
+        if !self.is_enabled || elapsed < INITIAL_DELAY || !is_due {
             return;
         }
         self.last_drawn = Some(now);
@@ -60,11 +60,11 @@ impl Drop for SeedProgress {
 
 fn format_line(done: u64, total: u64, elapsed: Duration) -> String {
     let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100).min(100);
-    let full = usize::try_from(percent).unwrap_or(100) * BAR_WIDTH / 100;
-    let bar = "█".repeat(full) + &"░".repeat(BAR_WIDTH - full);
+    let filled_cells = usize::try_from(percent).unwrap_or(100) * BAR_WIDTH / 100;
+    let bar = "█".repeat(filled_cells) + &"░".repeat(BAR_WIDTH - filled_cells);
     let rate = per_second(done, elapsed);
-    let left = total.saturating_sub(done);
-    let eta = match left.checked_div(rate) {
+    let remaining_seeds = total.saturating_sub(done);
+    let eta = match remaining_seeds.checked_div(rate) {
         Some(seconds) => format!(", {} left", format_minutes(seconds)),
         None => String::new(),
     };

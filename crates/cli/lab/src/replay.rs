@@ -100,7 +100,7 @@ struct ViolationView {
 
 pub(crate) fn run(session: &CliSession, args: &ReplayArgs) -> Result<Exit> {
     let terminal = session.terminal;
-    if matches!(args.source, ReplaySource::File(_)) && args.swarm.is_given() {
+    if matches!(args.source, ReplaySource::File(_)) && args.swarm.has_any_option() {
         let message = "--profile and related options apply only to seeds, not to files";
         return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
     }

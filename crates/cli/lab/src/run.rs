@@ -109,7 +109,7 @@ pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
     let total = (args.seeds.end() - args.seeds.start()).saturating_add(1);
     let mut progress = SeedProgress::new(terminal, args.output == OutputFormat::Table, total);
     let mut faults: BTreeMap<&'static str, FaultCount> = BTreeMap::new();
-    let mut first: Option<SeedReport> = None;
+    let mut first_failure: Option<SeedReport> = None;
     let (mut done, mut failed) = (0, 0);
     let summary = sweep.run(check_script, |report| {
         done += 1;
@@ -119,7 +119,7 @@ pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
             progress.clear();
             let seed = terminal.paint(Tone::Error, &format!("seed {}", report.seed));
             terminal.info(&format!("{seed}: {violation}"));
-            first.get_or_insert_with(|| report.clone());
+            first_failure.get_or_insert_with(|| report.clone());
         }
         progress.show(done, failed);
         ControlFlow::Continue(())
@@ -136,7 +136,7 @@ pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
     if args.output == OutputFormat::Table {
         print_summary(session, &view)?;
     }
-    if let Some((report, violation)) = first
+    if let Some((report, violation)) = first_failure
         .and_then(|report| report.result.violation.clone().map(|violation| (report, violation)))
     {
         view.failure = Some(report_failure(session, args, &swarm, report.seed, &violation)?);

@@ -37,7 +37,7 @@ pub(crate) struct ScenarioArgs {
 
 pub(crate) fn run(session: &CliSession, args: &ScenarioArgs) -> Result<Exit> {
     let terminal = session.terminal;
-    let mut scenario = read(args, &terminal)?;
+    let mut scenario = read_scenario(args, &terminal)?;
     scenario.seed = args.seed.unwrap_or(scenario.seed);
     let script = script::compile(&scenario, |script, at_us| leader_at(&scenario, script, at_us));
     if let Some(path) = &args.save {
@@ -56,7 +56,7 @@ pub(crate) fn run(session: &CliSession, args: &ScenarioArgs) -> Result<Exit> {
     }
     match args.output {
         OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&report)?)?,
-        OutputFormat::Table => print(&terminal, &scenario, &report)?,
+        OutputFormat::Table => print_report(&terminal, &scenario, &report)?,
     }
     Ok(if report.violation.is_none() { Exit::Success } else { Exit::Failed })
 }
@@ -68,7 +68,7 @@ fn leader_at(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
     meter.leader_at(at_us).and_then(|member| u32::try_from(member).ok())
 }
 
-fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
+fn read_scenario(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
     let display_path = args.file.display().to_string();
     let text = fs::read_to_string(&args.file).map_err(|error| {
         let kind = match error.kind() {
@@ -89,8 +89,8 @@ fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
     })
 }
 
-fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> Result<()> {
-    let data = terminal.for_stdout();
+fn print_report(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> Result<()> {
+    let stdout = terminal.for_stdout();
     let width = if terminal.stdout_is_terminal() { terminal.width() } else { 200 };
     let mut lines = vec![format!(
         "{}: {} members in {} zones, {} clients, {} calls/s for {}, seed {}",
@@ -105,19 +105,19 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
     let mut table = Table::new(["ZONE", "CALL", "CALLS", "SUCCEEDED", "P50", "P90", "P99", "MAX"]);
     for row in &report.calls {
         let [p50, p90, p99, max] = percentile_cells(row.latency_us);
-        let share = row.succeeded * 1_000 / row.calls.max(1);
+        let success_per_mille = row.succeeded * 1_000 / row.calls.max(1);
         table.add_row([
             row.zone.clone().into(),
             row.call.into(),
             row.calls.to_string().into(),
-            format!("{}.{} %", share / 10, share % 10).into(),
+            format!("{}.{} %", success_per_mille / 10, success_per_mille % 10).into(),
             p50,
             p90,
             p99,
             max,
         ]);
     }
-    push_section(&mut lines, table.render(&data, width));
+    push_section(&mut lines, table.render(&stdout, width));
     let mut table = Table::new(["UNAVAILABLE", "LONGEST", "TOTAL", "WHEN"]);
     for (name, unavailability) in
         [("writes", &report.writes_unavailable), ("reads", &report.reads_unavailable)]
@@ -129,7 +129,7 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
             format_outages(unavailability).into(),
         ]);
     }
-    push_section(&mut lines, table.render(&data, width));
+    push_section(&mut lines, table.render(&stdout, width));
     let mut table = Table::new(["LEADER", "ZONE", "TERM", "SINCE", "AFTER FAULT"]);
     for row in &report.leaders {
         table.add_row([
@@ -140,7 +140,7 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
             row.after_fault_us.map(format_micros).unwrap_or_default().into(),
         ]);
     }
-    push_section(&mut lines, table.render(&data, width));
+    push_section(&mut lines, table.render(&stdout, width));
     let stale = &report.stale_reads;
     let mut table =
         Table::new(["SERIALIZABLE READS", "STALE", "REVISIONS BEHIND", "AGE P50", "P99", "MAX"]);
@@ -153,11 +153,11 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
         p99,
         max,
     ]);
-    push_section(&mut lines, table.render(&data, width));
+    push_section(&mut lines, table.render(&stdout, width));
     lines.push(String::new());
     lines.push(match &report.violation {
-        None => data.paint(Tone::Success, "no guarantee was violated"),
-        Some(violation) => data.paint(Tone::Error, violation),
+        None => stdout.paint(Tone::Success, "no guarantee was violated"),
+        Some(violation) => stdout.paint(Tone::Error, violation),
     });
     terminal.print(&lines.join("\n"))?;
     Ok(())

@@ -88,7 +88,7 @@ impl SwarmArgs {
     }
 
     /// Returns whether any of these options was given.
-    pub(crate) fn is_given(&self) -> bool {
+    pub(crate) fn has_any_option(&self) -> bool {
         self.protocol.is_some()
             || self.profile.is_some()
             || self.members.is_some()
@@ -116,14 +116,14 @@ pub(crate) fn format_options(swarm: &Swarm) -> String {
 
 /// Parses `7` or the inclusive range `1..2000`.
 pub(crate) fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
-    let number = |text: &str| {
+    let parse_seed = |text: &str| {
         let invalid =
             || format!("{text:?} is not a valid seed; write 7 or 1..2000, both ends included");
         text.parse::<u64>().map_err(|_| invalid())
     };
     let (first, last) = match text.split_once("..") {
-        Some((first, last)) => (number(first)?, number(last.trim_start_matches('='))?),
-        None => (number(text)?, number(text)?),
+        Some((first, last)) => (parse_seed(first)?, parse_seed(last.trim_start_matches('='))?),
+        None => (parse_seed(text)?, parse_seed(text)?),
     };
     if first > last {
         return Err(format!("seed range {text} is empty; write {last}..{first}"));
