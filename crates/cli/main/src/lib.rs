@@ -33,22 +33,22 @@ use crate::lazy_args::LazyArgs;
 struct Cli {
     /// The daemon's data directory; each directory has its own daemon [default:
     /// $XDG_STATE_HOME/synod, or ~/.local/state/synod]
-    #[arg(long, global = true, help_heading = GLOBAL, env = "SYNOD_DATA_DIR", value_name = "DIR")]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "SYNOD_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
     /// When to use colour; a non-empty NO_COLOR turns `auto` off
-    #[arg(long, global = true, help_heading = GLOBAL, value_enum, default_value_t, value_name = "WHEN")]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_enum, default_value_t, value_name = "WHEN")]
     color: ColorChoice,
 
     /// Print only data and errors
-    #[arg(long, short, global = true, help_heading = GLOBAL)]
+    #[arg(long, short, global = true, help_heading = GLOBAL_HEADING)]
     quiet: bool,
 
     #[command(subcommand)]
     command: CliCommand,
 }
 
-const GLOBAL: &str = "Global options";
+const GLOBAL_HEADING: &str = "Global options";
 const EXIT_CODES: &str = "Exit codes: 0 done, 1 failed, 2 wrong usage or manifest, 3 not found, \
     4 conflict, 5 unreachable or timeout, 6 denied, 130 interrupted.";
 
