@@ -123,7 +123,7 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
             let app = &target.app;
             // The daemon refuses to clear a running app.
             if !target.is_running
-                && let Some(warning) = pending::warning(
+                && let Some(warning) = pending::format_warning(
                     app,
                     "clearing deletes",
                     target.api().show_pending_work().await,

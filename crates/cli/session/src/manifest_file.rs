@@ -137,8 +137,9 @@ impl LocalManifest {
     }
 
     pub(crate) fn is_same_file(&self, path: &Path) -> bool {
-        let (own, other) = (fs::canonicalize(&self.file), fs::canonicalize(path));
-        own.is_ok_and(|own| own == path || other.is_ok_and(|other| own == other))
+        let (own_path, other) = (fs::canonicalize(&self.file), fs::canonicalize(path));
+        own_path
+            .is_ok_and(|own_path| own_path == path || other.is_ok_and(|other| own_path == other))
     }
 }
 

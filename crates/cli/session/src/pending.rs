@@ -24,13 +24,13 @@ pub async fn warn_before_stop(client: &AdminClient, app: &str, terminal: &Termin
     {
         return;
     }
-    if let Some(warning) = warning(app, "is kept for the next `synod up`", response) {
+    if let Some(warning) = format_warning(app, "is kept for the next `synod up`", response) {
         terminal.info(&warning);
     }
 }
 
 /// Formats the daemon's response. `effect` describes what happens to the work.
-pub fn warning(app: &str, effect: &str, response: Result<PendingWork>) -> Option<String> {
+pub fn format_warning(app: &str, effect: &str, response: Result<PendingWork>) -> Option<String> {
     let notes = match response {
         Ok(PendingWork { notes }) if notes.is_empty() => return None,
         Ok(PendingWork { notes }) => notes,

@@ -219,7 +219,7 @@ mod tests {
 
     use super::*;
 
-    fn running(app: &str, file: &Path) -> AppOverview {
+    fn running_app(app: &str, file: &Path) -> AppOverview {
         let path = file.to_owned();
         AppOverview { app: app.into(), path, state: AppState::Run, services: Vec::new() }
     }
@@ -246,15 +246,19 @@ mod tests {
                 }
                 (got, expected) => panic!("got {got:?}, expected {expected:?}"),
             };
-        let other = running("other", &theirs);
+        let other = running_app("other", &theirs);
         check(std::slice::from_ref(&other), Some(&manifest), Err("own, the app of"));
         check(&[], Some(&manifest), Err("is not running; `synod up` starts it"));
-        check(&[other.clone(), running("own", &ours)], Some(&manifest), Ok("own"));
-        check(&[other.clone(), running("earlier", &ours)], Some(&manifest), Ok("earlier"));
-        check(&[running("earlier", &ours), running("own", &ours)], Some(&manifest), Ok("own"));
-        check(&[running("own", &gone)], Some(&manifest), Err("`synod up` here takes it over"));
-        check(&[running("own", &theirs)], Some(&manifest), Err("own runs from"));
+        check(&[other.clone(), running_app("own", &ours)], Some(&manifest), Ok("own"));
+        check(&[other.clone(), running_app("earlier", &ours)], Some(&manifest), Ok("earlier"));
+        check(
+            &[running_app("earlier", &ours), running_app("own", &ours)],
+            Some(&manifest),
+            Ok("own"),
+        );
+        check(&[running_app("own", &gone)], Some(&manifest), Err("`synod up` here takes it over"));
+        check(&[running_app("own", &theirs)], Some(&manifest), Err("own runs from"));
         check(std::slice::from_ref(&other), None, Ok("other"));
-        check(&[other, running("own", &ours)], None, Err("name one of: other, own"));
+        check(&[other, running_app("own", &ours)], None, Err("name one of: other, own"));
     }
 }
