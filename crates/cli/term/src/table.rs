@@ -7,7 +7,7 @@ use synod_correlate::printable;
 
 use crate::terminal::{Terminal, Tone};
 
-const GAP: usize = 2;
+const COLUMN_GAP: usize = 2;
 
 /// A header and rows of cells. The last column is not padded.
 pub struct Table<const N: usize> {
@@ -78,7 +78,7 @@ impl<const N: usize> Table<N> {
         std::array::from_fn(|column| {
             let cells = self.rows.iter().map(|row| display_width(&row[column].text));
             let widest = cells.chain([self.header[column].len()]).max().unwrap_or(0);
-            if self.is_hidden[column] { 0 } else { widest + GAP }
+            if self.is_hidden[column] { 0 } else { widest + COLUMN_GAP }
         })
     }
 }
