@@ -64,10 +64,10 @@ fn number<T: std::str::FromStr>(text: &str) -> T {
 
 fn serve(stream: TcpStream, config: &ReadinessConfig) {
     let mut reader = BufReader::new(stream);
-    while let Some(StubRequest { path, is_last }) = read_request(&mut reader) {
+    while let Some(StubRequest { path, wants_close }) = read_request(&mut reader) {
         let (status, body) = respond(&path, config);
         let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        if reader.get_mut().write_all(head.as_bytes()).is_err() || is_last {
+        if reader.get_mut().write_all(head.as_bytes()).is_err() || wants_close {
             return;
         }
     }
@@ -76,14 +76,14 @@ fn serve(stream: TcpStream, config: &ReadinessConfig) {
 struct StubRequest {
     path: String,
     /// Whether the client wants the connection closed.
-    is_last: bool,
+    wants_close: bool,
 }
 
 fn read_request(reader: &mut BufReader<TcpStream>) -> Option<StubRequest> {
     let mut first = String::new();
     reader.read_line(&mut first).ok().filter(|read| *read > 0)?;
     let mut length = 0;
-    let mut is_last = false;
+    let mut wants_close = false;
     loop {
         let mut line = String::new();
         reader.read_line(&mut line).ok().filter(|read| *read > 0)?;
@@ -91,14 +91,14 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> Option<StubRequest> {
         if line.is_empty() {
             break;
         }
-        is_last |= line == "connection: close";
+        wants_close |= line == "connection: close";
         if let Some(value) = line.strip_prefix("content-length:") {
             length = value.trim().parse().ok()?;
         }
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    first.split(' ').nth(1).map(|path| StubRequest { path: path.to_owned(), is_last })
+    first.split(' ').nth(1).map(|path| StubRequest { path: path.to_owned(), wants_close })
 }
 
 fn respond(path: &str, config: &ReadinessConfig) -> (&'static str, String) {

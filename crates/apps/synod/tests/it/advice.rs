@@ -148,8 +148,8 @@ fn fixes_missing_program() {
 
 #[test]
 fn fixes_port_in_use() {
-    let taken = TcpListener::bind(synod_testkit::reserved_address()).expect("a free port");
-    let port = taken.local_addr().expect("an address").port();
+    let listener = TcpListener::bind(synod_testkit::reserved_address()).expect("a free port");
+    let port = listener.local_addr().expect("an address").port();
     let home = home_with(&APP.replace("\"auto\"", &port.to_string()));
     expect_error(&home.run(UP), &port.to_string());
     assert_advice("SYN-0007", &["\"auto\"", "SYNOD_GATEWAY_PORT=NUMBER synod daemon restart"]);
@@ -160,17 +160,17 @@ fn fixes_port_in_use() {
         CliOutput(restart.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("run synod"))
     };
     expect_error(&restart(), "SYN-0007");
-    drop(taken);
+    drop(listener);
     restart().expect_code(0);
     assert_eq!((home.gateway_port(), home.instance("a")), (port, before));
 }
 
 #[test]
 fn fixes_unready_service() {
-    let probed = |probe| {
+    let manifest_with_probe = |probe| {
         format!("{}health.ready = \"{probe}\"\n", APP.replace("$OBEDIENT", "$OBEDIENT never-ready"))
     };
-    let home = home_with(&probed("http:/healthz"));
+    let home = home_with(&manifest_with_probe("http:/healthz"));
     let up = home.run_until_stderr(&["up", "--detach", "--wait", "2s"], &["listening"]);
     expect_error(&up, "SYN-0008");
     assert_eq!(home.get(HOST, "/").0, 503);
@@ -180,55 +180,55 @@ fn fixes_unready_service() {
     assert!(why.contains("/healthz"), "{why}");
     assert!(home.run(["logs", "a"]).stdout().contains("listening"));
     assert_eq!(home.instances(Some("a"))[0]["ready"], false);
-    expect_serving(&home, &probed("http:/"));
+    expect_serving(&home, &manifest_with_probe("http:/"));
 }
 
 #[test]
 fn fixes_build_timeout() {
-    let built =
+    let manifest_with_timeout =
         |timeout| format!("{APP}build = {{ command = \"sleep 2\", timeout = \"{timeout}\" }}\n");
-    let home = home_with(&built("1s"));
+    let home = home_with(&manifest_with_timeout("1s"));
     expect_error(&home.run(UP), "SYN-0011");
     assert_advice("SYN-0011", &["raise `build.timeout`"]);
-    expect_serving(&home, &built("1m"));
+    expect_serving(&home, &manifest_with_timeout("1m"));
 }
 
 #[test]
 fn fixes_rejected_member_removal() {
-    let mut fleet = ProcessCluster::empty();
-    let founders = fleet.initial_cluster(3);
+    let mut cluster = ProcessCluster::empty();
+    let initial_cluster = cluster.initial_cluster(3);
     for name in ["n1", "n2"] {
-        fleet.start(name, &["--initial-cluster", &founders]);
+        cluster.start(name, &["--initial-cluster", &initial_cluster]);
     }
-    fleet.names().iter().for_each(|name| fleet.wait_until_ready(name));
-    let leader = fleet.leader();
+    cluster.names().iter().for_each(|name| cluster.wait_until_ready(name));
+    let leader = cluster.leader();
     let follower = if leader == "n1" { "n2" } else { "n1" };
-    expect_error(&fleet.synod(&leader, &["member", "remove", follower]), "SYN-0013");
+    expect_error(&cluster.synod(&leader, &["member", "remove", follower]), "SYN-0013");
     assert_advice("SYN-0013", &["remove a member that is down", "synod member list"]);
-    let listed = fleet.synod(&leader, &["member", "list"]).stdout();
-    let down = listed.lines().find(|line| line.contains(&fleet.peer_url("n3")));
+    let listed = cluster.synod(&leader, &["member", "list"]).stdout();
+    let down = listed.lines().find(|line| line.contains(&cluster.peer_url("n3")));
     let down = down.and_then(|line| line.split(' ').next()).expect(&listed);
-    fleet.synod(&leader, &["member", "remove", down]).expect_code(0);
+    cluster.synod(&leader, &["member", "remove", down]).expect_code(0);
 }
 
 #[test]
 fn fixes_public_listener_without_tls() {
-    let mut fleet = ProcessCluster::empty();
+    let mut cluster = ProcessCluster::empty();
     let mut flags = vec!["--listen-peer", "0.0.0.0:0", "--advertise-peer", "https://127.0.0.1:1"];
     flags.extend(["--listen-client", "0.0.0.0:0", "--advertise-client", "https://127.0.0.1:2"]);
-    expect_error(&fleet.fail_to_start("n1", &flags), "SYN-0014");
+    expect_error(&cluster.fail_to_start("n1", &flags), "SYN-0014");
     assert_advice("SYN-0014", &["--init", "--client-cert", "--client-key", "--client-ca"]);
-    let file = write_pem(&fleet, "pem");
+    let file = write_pem(&cluster, "pem");
     flags.extend(["--init", "--client-cert", &file, "--client-key", &file, "--client-ca", &file]);
-    fleet.start("n1", &flags);
-    fleet.wait_for_log("n1", "ready to serve client requests");
+    cluster.start("n1", &flags);
+    cluster.wait_for_log("n1", "ready to serve client requests");
 }
 
 #[test]
 fn fixes_store_mismatch() {
-    let (home, fleet) = (home_with(APP), ProcessCluster::new(1));
+    let (home, cluster) = (home_with(APP), ProcessCluster::new(1));
     expect_serving(&home, APP);
-    let up_with_store = ["up", "--detach", "--store", &fleet.store_url()];
+    let up_with_store = ["up", "--detach", "--store", &cluster.store_url()];
     expect_error(&home.run(up_with_store), "SYN-0015");
     assert_advice("SYN-0015", &["omit `--store`", "synod down --all"]);
     home.run(UP).expect_code(0);

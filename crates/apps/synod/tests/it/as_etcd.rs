@@ -16,20 +16,20 @@ use crate::process_cluster::{FailoverClient, ProcessCluster};
 /// Kubelet restarts unresponsive members, and members that keep restarting never form a cluster.
 #[test]
 fn serves_probes_while_waiting_for_peers() {
-    let mut fleet = ProcessCluster::empty();
-    let [probes, clients] = [2381, 2379].map(|port| format!("{}:{port}", fleet.address("n1")));
+    let mut cluster = ProcessCluster::empty();
+    let [probes, clients] = [2381, 2379].map(|port| format!("{}:{port}", cluster.address("n1")));
     let probe = |path: &str| {
         let response = http_request_to("GET", &probes, &probes, path).ok()?;
         // Both ports may be probed.
         let other = http_request_to("GET", &clients, &clients, path).ok()?;
         (response.0 == other.0).then_some(response)
     };
-    fleet.start_as_etcd(
+    cluster.start_as_etcd(
         "n1",
         &["n1", "n2"],
         &["--listen-metrics-urls", &format!("http://{probes}")],
     );
-    let liveness = fleet.eventually("n1", "/livez responds", || probe("/livez"));
+    let liveness = cluster.eventually("n1", "/livez responds", || probe("/livez"));
     assert_eq!(liveness, (200, "ok\n".to_owned()));
     let liveness = probe("/health?exclude=NOSPACE&serializable=true").unwrap();
     assert_eq!(liveness, (200, r#"{"health":"true","reason":""}"#.to_owned()));
@@ -39,8 +39,8 @@ fn serves_probes_while_waiting_for_peers() {
     assert_eq!(status, 503);
     assert!(report.contains("[-]linearizable_read failed: etcdserver: no leader"), "{report}");
 
-    fleet.start_as_etcd("n2", &["n1", "n2"], &[]);
-    fleet.eventually("n1", "the member is ready", || {
+    cluster.start_as_etcd("n2", &["n1", "n2"], &[]);
+    cluster.eventually("n1", "the member is ready", || {
         probe("/readyz").filter(|(status, _)| *status == 200)
     });
     assert_eq!(probe("/livez").unwrap().0, 200);
@@ -51,47 +51,47 @@ fn serves_probes_while_waiting_for_peers() {
 /// The operator can only pass etcd's flags.
 #[test]
 fn removed_member_hint_uses_etcd_flags() {
-    let mut fleet = ProcessCluster::empty();
+    let mut cluster = ProcessCluster::empty();
     let members = ["n1", "n2", "n3"];
-    members.iter().for_each(|name| fleet.start_as_etcd(name, &members, &[]));
-    members.iter().for_each(|name| fleet.wait_until_ready(name));
-    let removed = if fleet.leader() == "n3" { "n2" } else { "n3" };
-    fleet.synod("n1", &["member", "remove", removed]).expect_code(0);
+    members.iter().for_each(|name| cluster.start_as_etcd(name, &members, &[]));
+    members.iter().for_each(|name| cluster.wait_until_ready(name));
+    let removed = if cluster.leader() == "n3" { "n2" } else { "n3" };
+    cluster.synod("n1", &["member", "remove", removed]).expect_code(0);
     let remedy = "`etcdctl member add`, then --initial-cluster-state existing";
-    fleet.eventually(removed, "the message is logged", || {
-        fleet.logs(removed).contains(remedy).then_some(())
+    cluster.eventually(removed, "the message is logged", || {
+        cluster.logs(removed).contains(remedy).then_some(())
     });
-    fleet.kill(removed);
-    std::fs::remove_dir_all(fleet.data_dir(removed)).expect("remove data dir");
-    fleet.synod("n1", &["member", "add", &fleet.peer_url(removed)]).expect_code(0);
-    fleet.start_as_etcd(removed, &members, &["--initial-cluster-state", "existing"]);
-    fleet.wait_until_ready(removed);
-    fleet.converge();
+    cluster.kill(removed);
+    std::fs::remove_dir_all(cluster.data_dir(removed)).expect("remove data dir");
+    cluster.synod("n1", &["member", "add", &cluster.peer_url(removed)]).expect_code(0);
+    cluster.start_as_etcd(removed, &members, &["--initial-cluster-state", "existing"]);
+    cluster.wait_until_ready(removed);
+    cluster.converge();
 }
 
 #[test]
 fn rejects_join_without_peers() {
-    let mut fleet = ProcessCluster::empty();
-    fleet.start_as_etcd("n1", &["n1"], &["--initial-cluster-state", "existing"]);
+    let mut cluster = ProcessCluster::empty();
+    cluster.start_as_etcd("n1", &["n1"], &["--initial-cluster-state", "existing"]);
     let reason = "--initial-cluster names this member only";
-    fleet.eventually("n1", "the message is logged", || {
-        fleet.logs("n1").contains(reason).then_some(())
+    cluster.eventually("n1", "the message is logged", || {
+        cluster.logs("n1").contains(reason).then_some(())
     });
 }
 
 /// This is how etcd operators recover from a full store.
 #[test]
 fn restart_applies_new_quota() {
-    let mut fleet = ProcessCluster::empty();
-    let address = format!("{}:2379", fleet.address("n1"));
+    let mut cluster = ProcessCluster::empty();
+    let address = format!("{}:2379", cluster.address("n1"));
     for quota in ["3000000", "5000000"] {
-        fleet.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", quota]);
-        fleet.eventually("n1", "the quota is applied", || {
+        cluster.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", quota]);
+        cluster.eventually("n1", "the quota is applied", || {
             let (_, metrics) = http_request_to("GET", &address, &address, "/metrics").ok()?;
             let line = format!("etcd_server_quota_backend_bytes {quota}\n");
             metrics.contains(&line).then_some(())
         });
-        fleet.stop("n1");
+        cluster.stop("n1");
     }
 }
 
@@ -99,13 +99,14 @@ fn restart_applies_new_quota() {
 /// history filled the quota.
 #[tokio::test(flavor = "multi_thread")]
 async fn overwrites_do_not_exhaust_quota() {
-    let mut fleet = ProcessCluster::empty();
-    fleet.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", "3000000"]);
-    fleet.wait_until_ready("n1");
-    fleet.eventually("n1", "the quota is applied", || {
-        fleet.logs("n1").contains("quota and history are set").then_some(())
+    let mut cluster = ProcessCluster::empty();
+    cluster.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", "3000000"]);
+    cluster.wait_until_ready("n1");
+    cluster.eventually("n1", "the quota is applied", || {
+        cluster.logs("n1").contains("quota and history are set").then_some(())
     });
-    let (mut client, value) = (FailoverClient::new(&[fleet.client_url("n1")]), "v".repeat(100_000));
+    let (mut client, value) =
+        (FailoverClient::new(&[cluster.client_url("n1")]), "v".repeat(100_000));
     for _ in 0..100 {
         client.put("key", &value).await;
     }
@@ -124,8 +125,8 @@ pub(crate) fn issue_certificate(authority: &ClusterCa, member: u64, hosts: &[Str
 /// Certificates are renewed every few weeks, and members should not be restarted for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn reloads_renewed_certificate() {
-    let mut fleet = ProcessCluster::empty();
-    let (hosts, file) = ([fleet.address("n1")], fleet.path("server.pem"));
+    let mut cluster = ProcessCluster::empty();
+    let (hosts, file) = ([cluster.address("n1")], cluster.path("server.pem"));
     let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
     issue_certificate(&authority, 1, &hosts, &file);
     let trusted = std::fs::read(&file).expect("read certificate");
@@ -134,7 +135,7 @@ async fn reloads_renewed_certificate() {
     let url = format!("https://{address}:2379");
     let tls = ["--cert-file", path, "--key-file", path];
     let urls = ["--listen-client-urls", &url, "--advertise-client-urls", &url];
-    fleet.start_as_etcd("n1", &["n1"], &[urls, tls].concat());
+    cluster.start_as_etcd("n1", &["n1"], &[urls, tls].concat());
 
     let config = synod_crypto::client_config(&trusted, None, &["h2"]).expect("a configuration");
     let presented_id = async || {
@@ -167,9 +168,9 @@ async fn reloads_renewed_certificate() {
 /// Without keepalive, the watches of a vanished client would never be released.
 #[test]
 fn enables_tcp_keepalive() {
-    let fleet = ProcessCluster::new(1);
+    let cluster = ProcessCluster::new(1);
     let client =
-        std::net::TcpStream::connect((fleet.address("n1"), 2379)).expect("connect to member");
+        std::net::TcpStream::connect((cluster.address("n1"), 2379)).expect("connect to member");
     let hex = |address: std::io::Result<SocketAddr>| match address.expect("socket address") {
         SocketAddr::V4(addr) => {
             format!("{:08X}:{:04X}", u32::from_ne_bytes(addr.ip().octets()), addr.port())
@@ -178,7 +179,7 @@ fn enables_tcp_keepalive() {
     };
     let (member, client) = (hex(client.peer_addr()), hex(client.local_addr()));
     // Find the member's end of the connection. Timer type 2 is the keepalive timer.
-    fleet.eventually("n1", "the keepalive timer runs", || {
+    cluster.eventually("n1", "the keepalive timer runs", || {
         let connections = std::fs::read_to_string("/proc/net/tcp").expect("read /proc/net/tcp");
         let fields = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let end = connections.lines().map(fields).find(|end| end[1] == member && end[2] == client);
@@ -189,18 +190,18 @@ fn enables_tcp_keepalive() {
 /// Otherwise a user who only swaps the binary would get an empty store.
 #[test]
 fn rejects_etcd_data_dir() {
-    let fleet = ProcessCluster::empty();
-    std::fs::create_dir_all(fleet.data_dir("n1").join("member/wal")).expect("a directory");
-    let refused = fleet.fail_to_start("n1", &[]);
+    let cluster = ProcessCluster::empty();
+    std::fs::create_dir_all(cluster.data_dir("n1").join("member/wal")).expect("a directory");
+    let refused = cluster.fail_to_start("n1", &[]);
     refused.expect_code(4);
     refused.expect_stderr("synod migrate");
-    assert!(!fleet.data_dir("n1").join("store").exists());
+    assert!(!cluster.data_dir("n1").join("store").exists());
 }
 
 #[test]
 fn help_lists_the_flags_and_starts_nothing() {
-    let fleet = ProcessCluster::empty();
-    let etcd = fleet.path("etcd");
+    let cluster = ProcessCluster::empty();
+    let etcd = cluster.path("etcd");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_synod"), &etcd).expect("a link");
     for args in [&["--help"][..], &["-h"], &["--name", "n1", "--help"]] {
         let output = CliOutput(Command::new(&etcd).args(args).output().expect("run etcd symlink"));

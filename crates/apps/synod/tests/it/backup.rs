@@ -56,10 +56,10 @@ async fn restore_compacts_old_revisions() {
     // Keeping the old revisions is opt-in.
     std::fs::remove_dir_all(cluster.data_dir("n3")).unwrap_or_default();
     let dir = cluster.data_dir("n3").to_str().expect("text").to_owned();
-    let mut same = args.clone();
-    same[1] = &dir;
-    same.extend(["--skip-revisions", "0"]);
-    cluster.synod("n1", &same).expect_code(0);
+    let mut keep_revisions_args = args.clone();
+    keep_revisions_args[1] = &dir;
+    keep_revisions_args.extend(["--skip-revisions", "0"]);
+    cluster.synod("n1", &keep_revisions_args).expect_code(0);
     let status = cluster.synod("n1", &["doctor", &dir]);
     status.expect_code(0);
 }

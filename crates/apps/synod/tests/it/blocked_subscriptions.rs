@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::home::{TestHome, WAIT_TIMEOUT};
 
-const REPORT: &str = r#"
+const REPORT_SCRIPT: &str = r#"
 import http.server, os
 
 class Report(http.server.BaseHTTPRequestHandler):
@@ -45,9 +45,9 @@ fn wait_for_output(home: &TestHome, args: &[&str], needle: &str) {
 }
 
 #[test]
-fn hints_lead_past_bad_event() {
+fn skips_blocking_event_as_hinted() {
     let home = TestHome::new();
-    fs::write(home.path("report.py"), REPORT).expect("a script");
+    fs::write(home.path("report.py"), REPORT_SCRIPT).expect("a script");
     fs::write(home.path("app.toml"), APP).expect("a manifest");
     home.up(&home.path("app.toml"));
     for kind in ["bad", "good"] {

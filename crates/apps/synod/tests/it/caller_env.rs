@@ -49,10 +49,10 @@ fn env_var(home: &TestHome, service: &str, name: &str) -> String {
     home.get(&format!("{service}.env.localhost"), &format!("/env/{name}")).1
 }
 
-fn files(directory: &Path) -> Vec<PathBuf> {
+fn list_files(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let found = entries.map(|entry| entry.path());
-    found.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+    found.flat_map(|path| if path.is_dir() { list_files(&path) } else { vec![path] }).collect()
 }
 
 /// Asserts that secrets appear only in the expected private files, and never in the store, a log or
@@ -63,7 +63,7 @@ fn check_secrets(home: &TestHome) {
     let has_secret = |path: &PathBuf| {
         fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET))
     };
-    let found: Vec<_> = files(&home.data_dir()).into_iter().filter(has_secret).collect();
+    let found: Vec<_> = list_files(&home.data_dir()).into_iter().filter(has_secret).collect();
     assert!(!found.is_empty());
     for path in found {
         // A temporary file may have been renamed in the meantime.
@@ -150,7 +150,7 @@ fn instances_inherit_caller_environment() {
     assert_eq!(home.instance("plain"), plain);
     check_secrets(&home);
     assert_eq!(
-        files(&home.data_dir().join("surroundings")).len(),
+        list_files(&home.data_dir().join("surroundings")).len(),
         3,
         "one file per environment in use"
     );

@@ -104,9 +104,9 @@ async fn rolling_restart_fails_no_request() {
 /// any newer operation.
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_upgrade_raises_feature_level() {
-    const OLD: [&str; 2] = ["--feature-level", "1"];
-    let mut cluster = ProcessCluster::with_args(3, &OLD);
-    let new = u64::from(synod_member::FEATURE_LEVEL);
+    const OLD_RELEASE_ARGS: [&str; 2] = ["--feature-level", "1"];
+    let mut cluster = ProcessCluster::with_args(3, &OLD_RELEASE_ARGS);
+    let new_level = u64::from(synod_member::FEATURE_LEVEL);
     let level =
         |cluster: &ProcessCluster, name: &str| cluster.status(name)?["feature_level"].as_u64();
     let load = WriteLoad::start(&cluster);
@@ -119,18 +119,20 @@ async fn rolling_upgrade_raises_feature_level() {
         cluster.wait_until_ready(&name);
     }
     cluster.eventually("all", "the level rises", || {
-        let is_new = |name: &String| level(&cluster, name) == Some(new);
+        let is_new = |name: &String| level(&cluster, name) == Some(new_level);
         cluster.names().iter().all(is_new).then_some(())
     });
     let join = ["--join", &cluster.peer_url("n1")];
-    let refused = cluster.fail_to_start("n4", &[&OLD[..], &join].concat());
+    let refused = cluster.fail_to_start("n4", &[&OLD_RELEASE_ARGS[..], &join].concat());
     refused.expect_code(4);
     refused.expect_stderr(&format!(
-        "has feature level {new}, and the joining release supports only 1"
+        "has feature level {new_level}, and the joining release supports only 1"
     ));
     // A downgrade is no longer possible.
     cluster.stop("n1");
-    cluster.fail_to_start("n1", &OLD).expect_stderr(&format!("has feature level {new}"));
+    cluster
+        .fail_to_start("n1", &OLD_RELEASE_ARGS)
+        .expect_stderr(&format!("has feature level {new_level}"));
     cluster.start("n1", &[]);
     cluster.wait_until_ready("n1");
     load.check(&cluster).await;
@@ -168,7 +170,7 @@ async fn removed_member_exits_and_can_rejoin() {
         removed,
         &format!("member {id} was removed from the cluster"),
     );
-    lose_disk(&cluster, removed);
+    wipe_data_dir(&cluster, removed);
     cluster.start(removed, &["--join", &cluster.peer_url("n1")]);
     cluster.wait_until_ready(removed);
     cluster.converge();
@@ -182,14 +184,14 @@ async fn rejects_member_that_lost_its_disk() {
     wait_for_incarnations(&cluster);
     cluster.kill("n3");
     FailoverClient::new(&[cluster.client_url("n1")]).put("key", "value").await;
-    let lost =
+    let lost_id =
         cluster.status("n2").expect("member status")["id"].as_str().expect("an id").to_owned();
     let initial_cluster = cluster.initial_cluster(3);
     cluster.kill("n2");
-    lose_disk(&cluster, "n2");
+    wipe_data_dir(&cluster, "n2");
     cluster.start("n2", &["--initial-cluster", &initial_cluster]);
-    wait_until_refused(&cluster, "n1", &lost);
-    expect_permanent_stop(&mut cluster, "n2", &lost_directory_message(&lost));
+    wait_for_lost_directory_log(&cluster, "n1", &lost_id);
+    expect_permanent_stop(&mut cluster, "n2", &lost_directory_message(&lost_id));
     cluster.kill("n1");
     cluster.start("n3", &[]);
     cluster.start("n1", &[]);
@@ -197,8 +199,8 @@ async fn rejects_member_that_lost_its_disk() {
     cluster.wait_until_ready("n3");
 
     // Follow the error's advice.
-    cluster.synod("n1", &["member", "remove", &lost]).expect_code(0);
-    lose_disk(&cluster, "n2");
+    cluster.synod("n1", &["member", "remove", &lost_id]).expect_code(0);
+    wipe_data_dir(&cluster, "n2");
     cluster.start("n2", &["--join", &cluster.peer_url("n1")]);
     cluster.wait_until_ready("n2");
     cluster.converge();
@@ -220,7 +222,7 @@ async fn wiped_majority_does_not_bootstrap_again() {
     let initial_cluster = cluster.initial_cluster(3);
     for (name, _) in &lost {
         cluster.kill(name);
-        lose_disk(&cluster, name);
+        wipe_data_dir(&cluster, name);
     }
     for (name, _) in &lost {
         cluster.start(name, &["--initial-cluster", &initial_cluster]);
@@ -244,15 +246,15 @@ async fn wiped_first_member_stops_on_peer_contact() {
         cluster.wait_until_ready(name);
     }
     wait_for_incarnations(&cluster);
-    let lost =
+    let lost_id =
         cluster.status("n1").expect("member status")["id"].as_str().expect("an id").to_owned();
     cluster.kill("n1");
-    lose_disk(&cluster, "n1");
+    wipe_data_dir(&cluster, "n1");
     FailoverClient::new(&[cluster.client_url("n2"), cluster.client_url("n3")])
         .put("key", "value")
         .await;
     cluster.start("n1", &[]);
-    expect_permanent_stop(&mut cluster, "n1", &lost_directory_message(&lost));
+    expect_permanent_stop(&mut cluster, "n1", &lost_directory_message(&lost_id));
     cluster.converge();
     let found = FailoverClient::new(&[cluster.client_url("n3")]).values("key").await;
     assert_eq!(found["key"], "value");
@@ -269,7 +271,7 @@ fn wait_for_incarnations(cluster: &ProcessCluster) {
     });
 }
 
-fn lose_disk(cluster: &ProcessCluster, name: &str) {
+fn wipe_data_dir(cluster: &ProcessCluster, name: &str) {
     std::fs::remove_dir_all(cluster.data_dir(name)).expect("remove data dir");
 }
 
@@ -278,8 +280,8 @@ fn lost_directory_message(id: &str) -> String {
 }
 
 /// Waits until member `name` logs that `lost` returned without its data.
-fn wait_until_refused(cluster: &ProcessCluster, name: &str, lost: &str) {
-    let reason = lost_directory_message(lost);
+fn wait_for_lost_directory_log(cluster: &ProcessCluster, name: &str, lost_id: &str) {
+    let reason = lost_directory_message(lost_id);
     cluster.eventually(name, "the lost directory is logged", || {
         let logs = cluster.logs(name);
         logs.lines().any(|line| line.contains("ERROR") && line.contains(&reason)).then_some(())

@@ -93,9 +93,9 @@ fn explains_long_wait() {
     let home = TestHome::new();
     let mut stop = spawn_blocked_stop(&home);
     read_until(&mut stop, "  db: ");
-    let owned = "app = \"NAME\"\n[service.a]\nrun = \"sleep 1000\"\ndata = \"data\"\n";
-    home.up(&home.manifest("first.toml", &owned.replace("NAME", "first")));
-    let second = home.manifest("second.toml", &owned.replace("NAME", "second"));
+    let manifest_with_data = "app = \"NAME\"\n[service.a]\nrun = \"sleep 1000\"\ndata = \"data\"\n";
+    home.up(&home.manifest("first.toml", &manifest_with_data.replace("NAME", "first")));
+    let second = home.manifest("second.toml", &manifest_with_data.replace("NAME", "second"));
     let up = ["up", second.to_str().expect("text"), "--detach"];
     let mut up = home.command(up).stderr(Stdio::piped()).spawn().expect("run command");
     read_until(&mut up, "which service a of app first");
@@ -113,8 +113,8 @@ fn service_name_prefers_app_in_current_directory() {
     home.up(&home.manifest("app.toml", &app("own")));
     home.run(["logs", "a"]).expect_code(0);
     home.run(["stop", "a"]).expect_code(0);
-    let left = home.instances(Some("a"));
-    assert!(left.len() == 1 && left[0]["app"] == "other", "{left:#?}");
+    let remaining = home.instances(Some("a"));
+    assert!(remaining.len() == 1 && remaining[0]["app"] == "other", "{remaining:#?}");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn stop_reports_conflicting_restart() {
 
 /// `a` sorts first and has failed permanently. `b` never becomes ready, however long it takes to
 /// fail.
-const TWO_FAIL: &str = r#"
+const TWO_FAILURES_APP: &str = r#"
 app = "bad"
 [service.a]
 kind = "task"
@@ -146,7 +146,7 @@ restart.backoff = "10ms"
 #[test]
 fn restart_reports_failure_of_requested_service() {
     let home = TestHome::new();
-    home.manifest("app.toml", TWO_FAIL);
+    home.manifest("app.toml", TWO_FAILURES_APP);
     home.run(["up", "app.toml", "--detach"]).expect_code(1);
     home.wait_for("a", "its failure", |rows| rows.iter().any(|row| row["failures"] == 1));
     let output = home.run(["restart", "b"]);
@@ -155,7 +155,7 @@ fn restart_reports_failure_of_requested_service() {
 }
 
 /// `a` fails once. `b` fails repeatedly, but only after `up` has reported `a` in its stderr file.
-const FAIL_IN_TURN: &str = r#"
+const SEQUENTIAL_FAILURES_APP: &str = r#"
 app = "bad"
 [service.a]
 run = ["sh", "-c", "echo no licence; exit 1"]
@@ -170,7 +170,7 @@ restart.backoff = "10ms"
 #[test]
 fn prints_each_failure_once() {
     let home = TestHome::new();
-    home.manifest("app.toml", FAIL_IN_TURN);
+    home.manifest("app.toml", SEQUENTIAL_FAILURES_APP);
     let stderr = fs::File::create(home.path("up.log")).expect("write file");
     let up =
         home.command(["up", "app.toml", "--detach"]).stderr(stderr).status().expect("run command");
@@ -213,7 +213,7 @@ fn restart_gives_up_on_failing_dependency() {
 
 /// Emits escape sequences that set the title and clear the screen, in its log and its probe
 /// response.
-const ESCAPES: &str = r#"
+const ESCAPE_SEQUENCES_APP: &str = r#"
 app = "escapes"
 [service.web]
 run = ["python3", "-u", "-c", '''
@@ -235,7 +235,7 @@ health.ready = "http:/"
 #[test]
 fn escapes_terminal_control_sequences() {
     let home = TestHome::new();
-    let manifest = home.manifest("app.toml", ESCAPES);
+    let manifest = home.manifest("app.toml", ESCAPE_SEQUENCES_APP);
     let manifest = manifest.to_str().expect("text");
     home.run(["up", manifest, "--detach", "--wait", "10ms"]).expect_code(5);
     home.wait_for("web", "the probe response", |rows| {

@@ -121,7 +121,7 @@ fn down_all_tolerates_already_stopped_app() {
 }
 
 /// Writes a manifest whose build blocks until the file `built` exists, for at most a minute.
-fn slow_build(home: &TestHome, name: &str) {
+fn write_slow_build_manifest(home: &TestHome, name: &str) {
     fs::create_dir_all(home.path("src")).expect("a directory");
     let command = "echo started; until [ -e ../built ]; do sleep 0.05; done";
     let text = format!(
@@ -134,7 +134,7 @@ fn slow_build(home: &TestHome, name: &str) {
 #[test]
 fn ctrl_c_cancels_up_waiting_for_build() {
     let home = TestHome::new();
-    slow_build(&home, "app");
+    write_slow_build_manifest(&home, "app");
     let mut first = BackgroundCommand::spawn(&home, &["up", "--detach"]);
     first.expect_line("| started");
     let mut second = BackgroundCommand::spawn(&home, &["up"]);
@@ -149,8 +149,8 @@ fn ctrl_c_cancels_up_waiting_for_build() {
 #[test]
 fn builds_in_same_directory_are_serialized() {
     let home = TestHome::new();
-    slow_build(&home, "one");
-    slow_build(&home, "two");
+    write_slow_build_manifest(&home, "one");
+    write_slow_build_manifest(&home, "two");
     let mut one = BackgroundCommand::spawn(&home, &["up", "one.toml", "--detach"]);
     one.expect_line("| started");
     let mut two = BackgroundCommand::spawn(&home, &["up", "two.toml", "--detach"]);

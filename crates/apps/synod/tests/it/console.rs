@@ -76,16 +76,19 @@ fn link_is_single_use_and_session_is_bound_to_host() {
     let home = TestHome::new();
     let link = up(&home);
     assert_eq!(status(&link.request("GET /", &[])), "401");
-    let opened = format!("GET {}", link.target);
-    assert_eq!(status(&link.request(&opened, &["sec-purpose: prefetch"])), "401");
+    let login_request = format!("GET {}", link.target);
+    assert_eq!(status(&link.request(&login_request, &["sec-purpose: prefetch"])), "401");
     let cookie = link.open();
-    assert_eq!(status(&link.request(&opened, &[])), "401");
+    assert_eq!(status(&link.request(&login_request, &[])), "401");
     let tunnelled =
         send_request(link.port, &format!("{}:9", link.host), "GET /services", &[&cookie]);
     assert_eq!(status(&tunnelled), "200");
     assert!(tunnelled.contains("referrer-policy: same-origin"), "{tunnelled}");
-    let misnamed = send_request(link.port, "localhost", "GET /services", &[&cookie]);
-    assert!(status(&misnamed) == "421" && !misnamed.contains(&link.host), "{misnamed}");
+    let wrong_host_response = send_request(link.port, "localhost", "GET /services", &[&cookie]);
+    assert!(
+        status(&wrong_host_response) == "421" && !wrong_host_response.contains(&link.host),
+        "{wrong_host_response}"
+    );
 
     home.run(["daemon", "restart"]).expect_code(0);
     assert_eq!(status(&link.request("GET /services", &[&cookie])), "200");

@@ -64,9 +64,9 @@ fn app_keeps_identity_when_manifest_moves() {
 
     fs::remove_file(home.path("current")).expect("remove symlink");
     fs::rename(home.path("releases/2"), home.path("moved")).expect("move release");
-    let lost = run(&home, "moved", &["down"]);
-    lost.expect_code(3);
-    lost.expect_stderr("`synod up` here takes it over");
+    let output = run(&home, "moved", &["down"]);
+    output.expect_code(3);
+    output.expect_stderr("`synod up` here takes it over");
     run(&home, "moved", &["up", "--detach"]).expect_code(0);
     let directory = fs::read_link(format!("/proc/{}/cwd", home.instance("db").1));
     assert!(directory.is_ok_and(|dir| dir.ends_with(Path::new("moved"))), "its `dir` moved, too");

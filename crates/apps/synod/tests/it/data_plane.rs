@@ -13,7 +13,7 @@ use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 use crate::stale_copies::copy_dir;
 
 /// An echo server for HTTP, upgraded connections and plain TCP.
-const ECHO: &str = r#"
+const ECHO_SCRIPT: &str = r#"
 import os, socketserver, sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -65,7 +65,7 @@ const HOST: &str = "echo.talk.localhost";
 
 fn start_echo_app() -> TestHome {
     let home = TestHome::new();
-    fs::write(home.path("echo.py"), ECHO).expect("a script");
+    fs::write(home.path("echo.py"), ECHO_SCRIPT).expect("a script");
     home.up(&home.manifest("talk.toml", MANIFEST));
     home
 }
@@ -87,10 +87,10 @@ fn expect_echo(stream: &mut TcpStream) {
     assert_eq!(&byte, b"x");
 }
 
-fn connect(port: u16, first: &str) -> TcpStream {
+fn connect(port: u16, initial_data: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("connect");
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
-    stream.write_all(first.as_bytes()).expect("write to socket");
+    stream.write_all(initial_data.as_bytes()).expect("write to socket");
     stream
 }
 
@@ -163,9 +163,9 @@ fn connections_survive_daemon_crash_and_upgrade() {
         expect_echo(&mut database);
 
         let before = gateway_pids(&home);
-        let newer = home.path("newer");
-        copy_synod(&newer);
-        restart(&home, &newer);
+        let new_binary = home.path("newer");
+        copy_synod(&new_binary);
+        restart_daemon_from(&home, &new_binary);
         wait_for("another data plane", || gateway_pids(&home).len() == 2);
         assert!(gateway_pids(&home).contains(&before[0]), "the old gateway is still draining");
         expect_echo(&mut socket);
@@ -201,7 +201,7 @@ fn copy_synod(to: &Path) {
     assert!(copied.expect("run cp").success());
 }
 
-fn restart(home: &TestHome, program: &Path) {
+fn restart_daemon_from(home: &TestHome, program: &Path) {
     restart_with_gateway_port(home, program, 0);
 }
 
@@ -269,7 +269,7 @@ fn restarts_daemon_after_binary_moved() {
     let home = start_echo_app();
     let program = home.path("second");
     copy_synod(&program);
-    restart(&home, &program);
+    restart_daemon_from(&home, &program);
     fs::rename(&program, home.path("elsewhere")).expect("a program");
     let old_pid = home.daemon_pid();
     kill(old_pid, "KILL");
@@ -285,7 +285,7 @@ fn repeated_upgrades_leave_one_gateway() {
     for name in ["second", "third"] {
         let program = home.path(name);
         copy_synod(&program);
-        restart(&home, &program);
+        restart_daemon_from(&home, &program);
     }
     let program = Path::new(env!("CARGO_BIN_EXE_synod"));
     let other = synod_testkit::reserved_address();
@@ -310,9 +310,9 @@ fn retires_leftover_gateway() {
     // Hide the control socket so that the old gateway is not retired, as if the daemon had died
     // first.
     let control = home.data_dir().join("proxy/1/control.sock");
-    let aside = home.data_dir().join("proxy/1/aside.sock");
+    let hidden_socket = home.data_dir().join("proxy/1/aside.sock");
     home.run(["daemon", "stop"]).expect_code(0);
-    fs::rename(&control, &aside).expect("a socket");
+    fs::rename(&control, &hidden_socket).expect("a socket");
     fs::write(&control, "").expect("a file");
     home.run(["daemon", "start"]).expect_code(0);
     // `up` returns only once the second gateway routes to the app.
@@ -320,7 +320,7 @@ fn retires_leftover_gateway() {
     home.up(&home.manifest("other.toml", other));
     assert_eq!(gateway_pids(&home).len(), 2);
     home.run(["daemon", "stop"]).expect_code(0);
-    fs::rename(&aside, &control).expect("a socket");
+    fs::rename(&hidden_socket, &control).expect("a socket");
     home.run(["daemon", "start"]).expect_code(0);
     wait_for("the old gateway to exit", || gateway_pids(&home).len() == 1);
     assert_ne!(gateway_pids(&home), [first]);
@@ -331,10 +331,10 @@ fn retires_leftover_gateway() {
 fn saturated_gateway_accepts_new_daemon() {
     let home = TestHome::new();
     let synod = env!("CARGO_BIN_EXE_synod");
-    let few_files = format!("ulimit -n 256; exec {synod} daemon start");
+    let script = format!("ulimit -n 256; exec {synod} daemon start");
     let start = home.command(["daemon", "start"]);
     let start = start.get_envs().filter_map(|(name, value)| Some((name, value?)));
-    let started = std::process::Command::new("sh").args(["-c", &few_files]).envs(start).status();
+    let started = std::process::Command::new("sh").args(["-c", &script]).envs(start).status();
     assert!(started.expect("a shell").success());
     let (port, before) = (home.gateway_port(), gateway_pids(&home));
     let request = format!("GET / HTTP/1.1\r\nhost: {HOST}\r\n\r\n");

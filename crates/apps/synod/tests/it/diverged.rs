@@ -12,7 +12,7 @@ use crate::operating::wait_for_finding;
 use crate::process_cluster::{FailoverClient, ProcessCluster};
 use crate::stale_copies::copy_dir;
 
-const READY: &str = "ready to serve";
+const READY_LOG_LINE: &str = "ready to serve";
 
 fn client(cluster: &ProcessCluster, name: &str) -> FailoverClient {
     FailoverClient::new(&[cluster.client_url(name)])
@@ -26,7 +26,7 @@ fn status_field(cluster: &ProcessCluster, name: &str, field: &str) -> u64 {
 /// Returns `None` if an extra election prevented that.
 async fn try_to_diverge() -> Option<ProcessCluster> {
     let mut cluster = ProcessCluster::new(3);
-    cluster.names().iter().for_each(|name| cluster.wait_for_log(name, READY));
+    cluster.names().iter().for_each(|name| cluster.wait_for_log(name, READY_LOG_LINE));
     client(&cluster, "n1").put("owner", "none").await;
     cluster.converge();
     let reused_term = status_field(&cluster, "n1", "term") + 1;
@@ -63,7 +63,7 @@ async fn diverged_member_stops_and_keeps_its_writes() {
     cluster.start("n1", &[]);
     cluster.wait_for_log("n1", "the store has stopped");
     let log = cluster.logs("n1").split_off(log_start);
-    assert!(log.contains("has diverged") && !log.contains(READY), "{log}");
+    assert!(log.contains("has diverged") && !log.contains(READY_LOG_LINE), "{log}");
     cluster.kill("n1");
     cluster.fail_to_start("n1", &[]).expect_stderr("[SYN-0020]");
     wait_for_finding(&cluster, "n3", ["quorum", "warning", "n1 has diverged"]);
@@ -78,14 +78,14 @@ async fn diverged_member_stops_and_keeps_its_writes() {
 
     cluster.names().iter().for_each(|name| cluster.kill(name));
     cluster.start("n9", &["--force-new-cluster"]);
-    cluster.wait_for_log("n9", READY);
+    cluster.wait_for_log("n9", READY_LOG_LINE);
     assert_eq!(client(&cluster, "n9").values("owner").await["owner"], "ann");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quorum_loss_gives_actionable_errors() {
     let mut cluster = ProcessCluster::new(3);
-    cluster.wait_for_log("n1", READY);
+    cluster.wait_for_log("n1", READY_LOG_LINE);
     cluster.converge();
     cluster.kill("n2");
     cluster.kill("n3");

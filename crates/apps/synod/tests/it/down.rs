@@ -76,7 +76,7 @@ fn ctrl_c_stops_the_app_cleanly() {
 }
 
 /// Ignores SIGTERM.
-const STUBBORN: &str = r#"
+const IGNORES_SIGTERM_APP: &str = r#"
 app = "stubborn"
 [service.a]
 run = ["sh", "-c", "trap '' TERM; while :; do sleep 1; done"]
@@ -86,35 +86,35 @@ stop.grace = "10m"
 #[test]
 fn down_warns_before_killing() {
     let home = TestHome::new();
-    home.up(&home.manifest("stubborn.toml", STUBBORN));
+    home.up(&home.manifest("stubborn.toml", IGNORES_SIGTERM_APP));
     let mut down = home.command(["down"]).stderr(Stdio::piped()).spawn().expect("run command");
     let mut stderr = BufReader::new(down.stderr.take().expect("stderr is piped")).lines();
-    let mut first_of = |needles: [&str; 2]| {
+    let mut wait_for_any = |needles: [&str; 2]| {
         let mut lines = stderr.by_ref().map_while(Result::ok);
         lines
             .find(|line| needles.iter().any(|needle| line.contains(needle)))
             .expect("expected line is printed")
     };
-    first_of(["stopping"; 2]);
+    wait_for_any(["stopping"; 2]);
     kill(down.id(), "INT");
-    let warning = first_of(["Ctrl-C again kills", "killing"]);
+    let warning = wait_for_any(["Ctrl-C again kills", "killing"]);
     assert!(warning.contains("Ctrl-C again kills"), "{warning}");
     kill(down.id(), "INT");
-    first_of(["killing"; 2]);
+    wait_for_any(["killing"; 2]);
     assert_eq!(down.wait().expect("wait for exit").code(), Some(0));
     home.expect_nothing_running();
 }
 
 /// Runs a command in a terminal.
-const IN_TERMINAL: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
+const PTY_SCRIPT: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
 
 #[test]
 fn ctrl_c_message_replaces_table() {
     let home = TestHome::new();
-    home.up(&home.manifest("stubborn.toml", STUBBORN));
+    home.up(&home.manifest("stubborn.toml", IGNORES_SIGTERM_APP));
     let down = home.command(["down"]);
     let mut terminal = Command::new("python3")
-        .args(["-c", IN_TERMINAL])
+        .args(["-c", PTY_SCRIPT])
         .arg(down.get_program())
         .args(down.get_args())
         .envs(down.get_envs().filter_map(|(name, value)| Some((name, value?))))
@@ -148,7 +148,7 @@ fn ctrl_c_message_replaces_table() {
 #[test]
 fn second_ctrl_c_kills_services() {
     let home = TestHome::new();
-    let manifest = home.manifest("stubborn.toml", STUBBORN);
+    let manifest = home.manifest("stubborn.toml", IGNORES_SIGTERM_APP);
     let mut up = home
         .command(["up", manifest.to_str().expect("text")])
         .stderr(Stdio::piped())

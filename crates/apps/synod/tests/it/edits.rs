@@ -20,7 +20,7 @@ fn plan(home: &TestHome, manifest: &Path) -> String {
 }
 
 /// Like a database, `web` writes to a file that is named in its arguments.
-const EDITED: &str = r#"
+const APP: &str = r#"
 app = "edited"
 [service.web]
 run = ["sh", "web.sh", "web.db"]
@@ -34,7 +34,7 @@ dir = "db"
 #[test]
 fn up_restarts_services_with_edited_files() {
     let home = TestHome::new();
-    let manifest = home.manifest("app.toml", EDITED);
+    let manifest = home.manifest("app.toml", APP);
     write(&home, "web/web.sh", ". ./lib/part.sh\n");
     write(&home, "web/lib/part.sh", "echo one >> \"$1\"; exec sleep 1000\n");
     write(&home, "db/migrate.sh", "echo one >> ran\n");

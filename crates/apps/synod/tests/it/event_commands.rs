@@ -46,12 +46,14 @@ fn wait_for_dead_letters(home: &TestHome, positions: &[u64]) {
 fn publishes_lists_and_redelivers_events() {
     let home = TestHome::new();
     home.up(&home.manifest("app.toml", APP));
-    let opened = ["event", "publish", "account.opened", "--subject", "ann", "--data", "{\"a\": 1}"];
-    assert_eq!(run_json(&home, &opened), json!({ "position": 1 }));
-    let closed = ["event", "publish", "account.closed", "--subject", "\u{202e}ann", "--id", "x"];
-    assert_eq!(run_json(&home, &closed), json!({ "position": 2 }));
-    let again = json!({ "position": 2, "duplicate": true });
-    assert_eq!(run_json(&home, &closed), again, "the same id is one event");
+    let publish_opened =
+        ["event", "publish", "account.opened", "--subject", "ann", "--data", "{\"a\": 1}"];
+    assert_eq!(run_json(&home, &publish_opened), json!({ "position": 1 }));
+    let publish_closed =
+        ["event", "publish", "account.closed", "--subject", "\u{202e}ann", "--id", "x"];
+    assert_eq!(run_json(&home, &publish_closed), json!({ "position": 2 }));
+    let duplicate_response = json!({ "position": 2, "duplicate": true });
+    assert_eq!(run_json(&home, &publish_closed), duplicate_response, "the same id is one event");
     home.run(["event", "publish", "other", "--id", "x"]).expect_code(4);
     home.run(["event", "publish", "a", "--data", "text"]).expect_code(2);
 
@@ -113,8 +115,8 @@ fn publishes_lists_and_redelivers_events() {
     let dead = home.run(["subscription", "dead", "deaf", "--app", "bank"]);
     dead.expect_stderr("deaf has no dead letters");
     assert_eq!(types(&["--app", "bank"]), ["account.opened", "account.closed"]);
-    let outside = ["event", "publish", "account.seen", "--app", "bank"];
-    assert_eq!(run_json(&home, &outside), json!({ "position": 3 }));
+    let publish_while_down = ["event", "publish", "account.seen", "--app", "bank"];
+    assert_eq!(run_json(&home, &publish_while_down), json!({ "position": 3 }));
     home.run(["event", "ls", "--app", "bnak"]).expect_code(3);
     home.run(["event", "clear", "--app", "bank"]).expect_code(2);
     home.run(["event", "clear", "--app", "bank", "--yes"]).expect_code(0);

@@ -83,8 +83,8 @@ fn token_is_valid_for_instance_lifetime() {
     let first = InstanceClient::for_service(&home, "web");
     assert_eq!(first.publish("1"), (200, json!({ "position": 1 })));
     assert_eq!(first.publish("2"), (200, json!({ "position": 2 })));
-    let known = json!({ "position": 1, "duplicate": true });
-    assert_eq!(first.publish("1"), (200, known), "the event is a duplicate");
+    let duplicate_response = json!({ "position": 1, "duplicate": true });
+    assert_eq!(first.publish("1"), (200, duplicate_response), "the event is a duplicate");
     assert_eq!(InstanceClient::for_service(&home, "own").url, "theirs");
     for token in ["", "x"] {
         let unauthorized = InstanceClient { token: token.into(), ..first.clone() };

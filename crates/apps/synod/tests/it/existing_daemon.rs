@@ -18,8 +18,8 @@ fn fake_daemon(home: &TestHome, response: &'static str) -> thread::JoinHandle<()
         loop {
             let (mut stream, _) = listener.accept().expect("a connection");
             let mut reader = BufReader::new(stream.try_clone().expect("a copy"));
-            let (mut first, mut length) = (String::new(), 0);
-            reader.read_line(&mut first).expect("a request");
+            let (mut request_line, mut length) = (String::new(), 0);
+            reader.read_line(&mut request_line).expect("a request");
             for line in reader.by_ref().lines().map_while(Result::ok).take_while(|l| !l.is_empty())
             {
                 let line = line.to_lowercase();
@@ -27,11 +27,11 @@ fn fake_daemon(home: &TestHome, response: &'static str) -> thread::JoinHandle<()
                     line.strip_prefix("content-length: ").map_or(length, |n| n.parse().expect("n"));
             }
             reader.read_exact(&mut vec![0; length]).expect("a body");
-            let is_last = first.contains("/v1/apply");
-            if is_last {
+            let is_apply = request_line.contains("/v1/apply");
+            if is_apply {
                 fs::remove_file(&socket).expect("remove socket");
             }
-            let (status, body) = if is_last {
+            let (status, body) = if is_apply {
                 response.split_once('|').expect("STATUS|BODY")
             } else {
                 ("200", VERSION)
@@ -39,7 +39,7 @@ fn fake_daemon(home: &TestHome, response: &'static str) -> thread::JoinHandle<()
             let length = body.len();
             write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}")
                 .expect("write response");
-            if is_last {
+            if is_apply {
                 return;
             }
         }
@@ -53,8 +53,8 @@ const APP: &str = "app = \"a\"\n[service.db]\nrun = \"sleep 1000\"\ndata = \"db\
 #[test]
 fn old_daemon_error_suggests_restart() {
     let home = TestHome::new();
-    let refused = r#"422|{"type":"urn:synod:problem:invalid-body","title":"The body does not fit","status":422,"detail":"Failed to deserialize the JSON body into the target type: unknown field `format`, expected one of `app`, `builds`, `orphan_after_ms`, `force` at line 1 column 9","code":"invalid-body"}"#;
-    let daemon = fake_daemon(&home, refused);
+    let error_response = r#"422|{"type":"urn:synod:problem:invalid-body","title":"The body does not fit","status":422,"detail":"Failed to deserialize the JSON body into the target type: unknown field `format`, expected one of `app`, `builds`, `orphan_after_ms`, `force` at line 1 column 9","code":"invalid-body"}"#;
+    let daemon = fake_daemon(&home, error_response);
     let manifest = home.manifest("a.toml", APP);
     let output = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
     daemon.join().expect("fake daemon panicked");

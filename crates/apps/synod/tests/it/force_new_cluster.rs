@@ -38,11 +38,11 @@ pub(crate) async fn with_one_survivor() -> ProcessCluster {
     cluster.synod("n1", &["snapshot", "save", path_str(&cluster.path("early"))]).expect_code(0);
     put_keys(&cluster, "n1", 20..40).await;
     cluster.converge();
-    lose_all_but(&mut cluster, "n1");
+    wipe_all_but(&mut cluster, "n1");
     cluster
 }
 
-fn lose_all_but(cluster: &mut ProcessCluster, survivor: &str) {
+fn wipe_all_but(cluster: &mut ProcessCluster, survivor: &str) {
     for name in cluster.names() {
         cluster.kill(&name);
         if name != survivor {
@@ -121,22 +121,22 @@ async fn forces_new_cluster_only_once() {
     assert!(status["keyspaces"][0]["revision"].as_u64() > Some(1 << 40), "{status}");
 
     // The flag may be left in a unit file while the cluster grows.
-    let forced = cluster_id(&cluster, "n1");
+    let forced_cluster_id = cluster_id(&cluster, "n1");
     cluster.start("n2", &["--join", &cluster.peer_url("n1")]);
     cluster.wait_until_ready("n2");
     cluster.stop("n1");
     cluster.start("n1", &[FORCE]);
     cluster.wait_until_ready("n1");
-    assert_eq!(cluster_id(&cluster, "n1"), forced);
+    assert_eq!(cluster_id(&cluster, "n1"), forced_cluster_id);
     assert_eq!(member_names(&cluster, "n1"), ["n1", "n2"]);
     assert!(cluster.logs("n1").contains("was already applied to this directory"));
 
     // Force a new cluster again, as the log advises.
-    lose_all_but(&mut cluster, "n1");
+    wipe_all_but(&mut cluster, "n1");
     fs::remove_file(cluster.data_dir("n1").join("store/forced.txt")).expect("remove report");
     cluster.start("n1", &[FORCE]);
     cluster.wait_until_ready("n1");
-    assert_ne!(cluster_id(&cluster, "n1"), forced);
+    assert_ne!(cluster_id(&cluster, "n1"), forced_cluster_id);
     assert_eq!(count_keys(&cluster, "n1").await, 40);
 }
 
@@ -308,20 +308,21 @@ async fn completes_after_crash() {
     fs::write(dir.join("forcing.draft/store/half"), "written").expect("a file");
     cluster.start("n1", &[FORCE]);
     cluster.wait_until_ready("n1");
-    let (forced, old_dir, stage) =
+    let (forced_cluster_id, old_dir, staging_dir) =
         (cluster_id(&cluster, "n1"), old_store_dir(&cluster, "n1"), dir.join("forcing"));
-    let renames = ["authority.pem", "member.pem", "store"]
-        .map(|name| [(dir.join(name), old_dir.join(name)), (stage.join(name), dir.join(name))]);
+    let renames = ["authority.pem", "member.pem", "store"].map(|name| {
+        [(dir.join(name), old_dir.join(name)), (staging_dir.join(name), dir.join(name))]
+    });
     let renames = renames.as_flattened();
     for done in 0..=renames.len() {
         cluster.kill("n1");
-        fs::create_dir(&stage).expect("recreate staging dir");
+        fs::create_dir(&staging_dir).expect("recreate staging dir");
         for (from, to) in renames[done..].iter().rev() {
             fs::rename(to, from).expect("undo rename");
         }
         cluster.start("n1", &[]);
         cluster.wait_until_ready("n1");
-        assert_eq!(cluster_id(&cluster, "n1"), forced, "after {done} renames");
+        assert_eq!(cluster_id(&cluster, "n1"), forced_cluster_id, "after {done} renames");
         assert_eq!(count_keys(&cluster, "n1").await, 5);
     }
 }

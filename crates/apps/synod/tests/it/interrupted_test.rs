@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
 /// Loops forever, and cleans up on SIGTERM.
-const RUNNER: &str = "trap 'sleep 0.1; echo cleaned > cleaned; exit 3' TERM; \
+const TEST_SCRIPT: &str = "trap 'sleep 0.1; echo cleaned > cleaned; exit 3' TERM; \
                       echo > begun; while :; do sleep 0.05; done";
 
 /// Spawns `synod test` with `script`, and waits until the script runs.
@@ -29,7 +29,7 @@ fn wait_for_file(home: &TestHome, file: &str) {
 #[test]
 fn cancelled_test_lets_command_clean_up() {
     let home = TestHome::new();
-    let mut test = spawn_test(&home, RUNNER);
+    let mut test = spawn_test(&home, TEST_SCRIPT);
     kill(test.id(), "TERM");
     assert_eq!(test.wait().expect("wait for exit").code(), Some(130));
     assert!(home.path("cleaned").exists());
@@ -39,7 +39,7 @@ fn cancelled_test_lets_command_clean_up() {
 #[test]
 fn killed_test_leaves_nothing_running() {
     let home = TestHome::new();
-    let mut test = spawn_test(&home, RUNNER);
+    let mut test = spawn_test(&home, TEST_SCRIPT);
     kill(test.id(), "KILL");
     test.wait().expect("wait for exit");
     wait_for_file(&home, "cleaned");
@@ -51,7 +51,7 @@ fn killed_test_leaves_nothing_running() {
 #[test]
 fn cancelled_test_lets_nested_command_clean_up() {
     let home = TestHome::new();
-    fs::write(home.path("runner"), RUNNER).expect("write file");
+    fs::write(home.path("runner"), TEST_SCRIPT).expect("write file");
     let mut test = spawn_test(&home, "sh runner; echo passed");
     kill(test.id(), "TERM");
     assert_eq!(test.wait().expect("wait for exit").code(), Some(130));

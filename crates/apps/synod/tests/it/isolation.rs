@@ -10,15 +10,16 @@ use std::time::Instant;
 use crate::home::{CliOutput, TestHome, WAIT_TIMEOUT, kill};
 use crate::skipped::skipped;
 
-const DB: &str = "app = 'shop'\n[service.db]\nrun = 'python3 ledger.py'\nports.http = 'auto'\n";
+const BASE_MANIFEST: &str =
+    "app = 'shop'\n[service.db]\nrun = 'python3 ledger.py'\nports.http = 'auto'\n";
 const LOAD: &str = "python3 ledger.py load";
 const SYNOD: &str = env!("CARGO_BIN_EXE_synod");
 const REHEARSE: [&str; 5] = ["rehearse", "--faults", "send-twice", "--seed", "2"];
 
 /// Creates an app with real data, whose manifest continues with `rest`.
-fn shop(rest: &str) -> TestHome {
+fn shop_app(manifest_suffix: &str) -> TestHome {
     let home = TestHome::new();
-    home.manifest("app.toml", &format!("{DB}{rest}"));
+    home.manifest("app.toml", &format!("{BASE_MANIFEST}{manifest_suffix}"));
     write(&home, "ledger.py", include_str!("isolation/ledger.py"));
     write(&home, "data/ledger", "real\n");
     fs::create_dir(home.path("tmp")).expect("a directory");
@@ -63,7 +64,7 @@ fn has_namespaces(home: &TestHome) -> bool {
 
 #[test]
 fn sandbox_hides_real_data_and_daemon() {
-    let home = shop("data = 'data'\nenv_file = 'db.env'");
+    let home = shop_app("data = 'data'\nenv_file = 'db.env'");
     if !has_namespaces(&home) {
         return;
     }
@@ -76,13 +77,13 @@ fn sandbox_hides_real_data_and_daemon() {
 
 #[test]
 fn rejects_real_data_paths_without_sandbox() {
-    for (rest, code) in [
+    for (manifest_suffix, code) in [
         ("env_file = 'db.env'", 6),
         ("env.LEDGER = 'data/ledger'", 2),
         ("[service.other]\nrun = 'cat tmp/../data/ledger'", 6),
         ("env.URL = 'sqlite:///data/ledger'\n[profile.rehearse.service.db]\ndata = 'other'", 6),
     ] {
-        let home = shop(&format!("data = 'data'\n{rest}"));
+        let home = shop_app(&format!("data = 'data'\n{manifest_suffix}"));
         write(&home, "db.env", "LEDGER=data/ledger");
         let output = rehearse(&home, &["--sandbox", "off"], "");
         output.expect_code(code);
@@ -92,7 +93,7 @@ fn rejects_real_data_paths_without_sandbox() {
 
 #[test]
 fn copies_symlink_targets() {
-    let home = shop(
+    let home = shop_app(
         "data = 'alias'\nenv.LEDGER = '$SYNOD_DATA/wal/ledger $SYNOD_DATA/wal/file $SYNOD_DATA/own'",
     );
     write(&home, "disk/ledger", "real\n");
@@ -119,7 +120,7 @@ fn copies_symlink_targets() {
 
 #[test]
 fn second_data_dir_does_not_affect_real_app() {
-    let home = shop("data = 'data'");
+    let home = shop_app("data = 'data'");
     let test = |args: &[&str], check: &str| {
         let script = format!("{LOAD}; {check}");
         run(&home, &[&["test"], args, &["--", "sh", "-exc", &script]].concat())
@@ -150,7 +151,7 @@ fn second_data_dir_does_not_affect_real_app() {
 
 /// Creates an app whose program writes to its `data` by a path that is not in the manifest.
 fn shop_with_relative_path() -> TestHome {
-    let home = shop("data = 'data'");
+    let home = shop_app("data = 'data'");
     write(&home, "ledger.py", &include_str!("isolation/ledger.py").replace("$SYNOD_DATA", "data"));
     home
 }
@@ -179,10 +180,10 @@ fn relative_path_resolves_to_test_data() {
 
 #[test]
 fn warns_without_sandbox() {
-    let (home, warning) = (shop("data = 'data'"), "only $SYNOD_DATA is redirected");
+    let (home, warning) = (shop_app("data = 'data'"), "only $SYNOD_DATA is redirected");
     test(&home, &["--sandbox", "off"], "").expect_stderr(warning);
     // Another app keeps the daemon running.
-    home.up(&home.manifest("other.toml", &DB.replace("shop", "other")));
+    home.up(&home.manifest("other.toml", &BASE_MANIFEST.replace("shop", "other")));
     let output = test(&home, &["app.toml"], "");
     output.expect_code(0);
     output.expect_stderr(warning);
@@ -190,12 +191,12 @@ fn warns_without_sandbox() {
 
 #[test]
 fn real_app_never_starts_in_sandbox() {
-    let home = shop("data = 'data'");
+    let home = shop_app("data = 'data'");
     if !has_namespaces(&home) {
         return;
     }
     // Another app keeps the test's daemon running.
-    home.manifest("other.toml", &DB.replace("shop", "other"));
+    home.manifest("other.toml", &BASE_MANIFEST.replace("shop", "other"));
     test(&home, &["app.toml"], &format!("{SYNOD} up --detach other.toml")).expect_code(0);
     test(&home, &["app.toml"], "").expect_stderr("sandbox of another test");
     test(&home, &["app.toml", "--in-place"], "").expect_code(4);
@@ -222,7 +223,7 @@ fn expect_data_is_kept(home: &TestHome) {
 
 #[test]
 fn later_tests_reuse_copy() {
-    let home = shop("data = 'data'");
+    let home = shop_app("data = 'data'");
     expect_data_is_kept(&home);
     // Only root keeps the copy outside the data directory.
     let copies = usize::from(synod_sys::user::id() == 0);
@@ -234,7 +235,7 @@ fn later_tests_reuse_copy_owned_by_other_user() {
     if synod_sys::user::id() != 0 {
         return skipped("only root can run a service as another user");
     }
-    let home = shop("data = 'data'\nuser = 'nobody'");
+    let home = shop_app("data = 'data'\nuser = 'nobody'");
     home.shell("chmod -R a+rX . && chown -R nobody data").expect_code(0);
     expect_data_is_kept(&home);
     home.shell("rm -r tmp/synod-test-*").expect_code(0);
@@ -243,7 +244,7 @@ fn later_tests_reuse_copy_owned_by_other_user() {
 
 #[test]
 fn load_task_uses_rehearsal_daemon() {
-    let home = shop(&format!(
+    let home = shop_app(&format!(
         "data = 'data'\n[profile.rehearse.service.load]\nkind = 'task'\n\
          run = ['sh', '-ec', '{LOAD}; {SYNOD} exec shop/db true']"
     ));
@@ -252,7 +253,7 @@ fn load_task_uses_rehearsal_daemon() {
 
 #[test]
 fn rejects_different_build_while_app_runs() {
-    let home = shop(
+    let home = shop_app(
         "build = 'echo real > program'\n[profile.rehearse.service.db]\nbuild = 'echo fake > program'",
     );
     home.up(&home.path("app.toml"));
@@ -265,44 +266,47 @@ fn rejects_different_build_while_app_runs() {
 }
 
 /// Binds a listener outside the app, and returns it with its port.
-fn server() -> (TcpListener, u16) {
+fn external_listener() -> (TcpListener, u16) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     listener.set_nonblocking(true).expect("a socket");
     let port = listener.local_addr().expect("an address").port();
     (listener, port)
 }
 
-fn connect(port: u16) -> String {
+fn connect_command(port: u16) -> String {
     format!("python3 -c 'import socket; socket.create_connection((\"127.0.0.1\", {port}))'")
 }
 
 #[test]
 fn fixed_port_never_reaches_real_service() {
-    let (home, (real, port)) = (shop(""), server());
-    home.manifest("app.toml", &(DB.replace("'auto'", &port.to_string()) + "data = 'data'"));
+    let (home, (real_listener, port)) = (shop_app(""), external_listener());
+    home.manifest(
+        "app.toml",
+        &(BASE_MANIFEST.replace("'auto'", &port.to_string()) + "data = 'data'"),
+    );
     for output in [run(&home, &["test", "--", "true"]), rehearse(&home, &["--sandbox", "off"], "")]
     {
         output.expect_code(1);
         output.expect_stderr("would reach another process; nothing was started");
     }
     if has_namespaces(&home) {
-        rehearse(&home, &[], &connect(port)).expect_code(0);
+        rehearse(&home, &[], &connect_command(port)).expect_code(0);
     }
-    assert!(real.accept().is_err());
+    assert!(real_listener.accept().is_err());
 }
 
 #[test]
 fn allowed_address_is_reachable() {
-    let (bank, port) = server();
-    let home = shop(&format!("data = 'data'\nenv.BANK = 'http://127.0.0.1:{port}'"));
-    rehearse(&home, &["--allow", "BANK"], &connect(port)).expect_code(0);
+    let (bank, port) = external_listener();
+    let home = shop_app(&format!("data = 'data'\nenv.BANK = 'http://127.0.0.1:{port}'"));
+    rehearse(&home, &["--allow", "BANK"], &connect_command(port)).expect_code(0);
     assert!(bank.accept().is_ok());
 }
 
 #[test]
 fn killed_rehearsal_restarts_stopped_services() {
     let home =
-        shop("[service.slow]\nrun = 'sh slow.sh'\ndata = 'data'\nhealth.ready = 'log:ready'");
+        shop_app("[service.slow]\nrun = 'sh slow.sh'\ndata = 'data'\nhealth.ready = 'log:ready'");
     let script = "trap 'touch stopping; until test -e go; do sleep 0.02; done; exit' TERM\n\
         echo ready; while :; do sleep 0.02; done";
     write(&home, "slow.sh", script);
@@ -325,19 +329,20 @@ fn killed_rehearsal_restarts_stopped_services() {
 #[test]
 fn copy_avoids_default_gateway_port() {
     let check = "test $(cat $SYNOD_DATA_DIR/gateway.port) -ne 8080";
-    rehearse(&shop("data = 'data'"), &[], check).expect_code(0);
+    rehearse(&shop_app("data = 'data'"), &[], check).expect_code(0);
 }
 
 #[test]
 fn other_users_cannot_read_the_copy() {
     let modes = "cd $SYNOD_DATA_DIR/..; test $(stat --printf %a, original load.log";
     if synod_sys::user::id() != 0 {
-        rehearse(&shop("data = 'data'"), &[], &format!("{modes} .) = 700,600,700,")).expect_code(0);
+        rehearse(&shop_app("data = 'data'"), &[], &format!("{modes} .) = 700,600,700,"))
+            .expect_code(0);
         return skipped("only root can run a service as another user");
     }
     // Services of other users can enter the copy, but the real app's directory permissions still
     // apply.
-    let home = shop("data = 'data'");
+    let home = shop_app("data = 'data'");
     fs::set_permissions(home.path(""), fs::Permissions::from_mode(0o700)).expect("a directory");
     let check = format!("{modes} . data$OLDPWD) = 700,600,711,700,");
     rehearse(&home, &[], &check).expect_code(0);
@@ -345,7 +350,7 @@ fn other_users_cannot_read_the_copy() {
 
 #[test]
 fn task_can_share_service_data() {
-    let home = shop(
+    let home = shop_app(
         "data = 'data'\nneeds = ['init']\n[service.init]\nkind = 'task'\ndata = 'data'\n\
          run = ['sh', '-c', 'echo real >> $SYNOD_DATA/runs']",
     );
@@ -361,7 +366,7 @@ const SAGA: &str =
 #[test]
 fn report_ends_with_diagnosis() {
     let load = format!("for key in 1 2 3 4 5 6; do {SYNOD} saga start checkout --key $key; done");
-    let output = run(&shop(SAGA), &[&REHEARSE[..], &["--", "sh", "-c", &load]].concat());
+    let output = run(&shop_app(SAGA), &[&REHEARSE[..], &["--", "sh", "-c", &load]].concat());
     output.expect_code(1);
     let report = output.stdout();
     let (_, last) = report.rsplit_once("\n\n").expect("several paragraphs");
@@ -373,6 +378,6 @@ fn report_ends_with_diagnosis() {
 
 #[test]
 fn saga_test_reports_undos_as_unverified() {
-    let report = run(&shop(SAGA), &["test", "--saga", "checkout"]).stdout();
+    let report = run(&shop_app(SAGA), &["test", "--saga", "checkout"]).stdout();
     assert!(report.contains("the undo of charge was not verified"), "{report}");
 }

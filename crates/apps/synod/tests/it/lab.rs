@@ -118,14 +118,14 @@ fn scenario_reports_isolated_zone() {
     let report = json_of(&output);
     assert_eq!(report["violation"], Value::Null);
     let rows = report["calls"].as_array().expect("calls by zone and kind");
-    let share = |zone: &str, call: &str| {
+    let success_percent = |zone: &str, call: &str| {
         let row = rows.iter().find(|row| row["zone"] == zone && row["call"] == call);
         let row = row.expect("there were such calls");
         let count = |name: &str| row[name].as_u64().expect("a count");
         count("succeeded") * 100 / count("calls")
     };
-    assert!(share("big", "put") > share("far", "put"), "{rows:?}");
-    assert!(share("far", "put") < 80, "a third of the time it was cut off: {rows:?}");
+    assert!(success_percent("big", "put") > success_percent("far", "put"), "{rows:?}");
+    assert!(success_percent("far", "put") < 80, "a third of the time it was cut off: {rows:?}");
     let stale = report["stale-reads"]["stale"].as_u64().expect("a count");
     assert!(stale > 0, "the isolated zone serves stale reads: {report}");
     // The same report as a table.

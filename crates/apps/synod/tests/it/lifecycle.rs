@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 
-const PAIR: &str = r#"
+const APP: &str = r#"
 app = "pair"
 
 [service.api]
@@ -31,7 +31,7 @@ needs = ["api"]
 #[test]
 fn up_starts_in_order_and_is_idempotent() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     home.up(&manifest);
     let first = home.instances(None);
     assert_eq!(first.len(), 3, "{first:#?}");
@@ -56,7 +56,7 @@ fn up_starts_in_order_and_is_idempotent() {
 #[test]
 fn restarts_killed_instance() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     home.up(&manifest);
     let (id, pid) = home.instance("api");
     kill(pid, "KILL");
@@ -68,7 +68,7 @@ fn restarts_killed_instance() {
 #[test]
 fn adopts_instances_after_daemon_crash() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     home.up(&manifest);
     let before = (home.instance("api"), home.instance("web"));
     kill(home.daemon_pid(), "KILL");
@@ -81,7 +81,7 @@ fn adopts_instances_after_daemon_crash() {
 #[test]
 fn daemon_restart_keeps_instances() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     home.up(&manifest);
     let before = home.instance("api");
     home.run(["daemon", "restart"]).expect_code(0);
@@ -94,7 +94,7 @@ fn daemon_restart_keeps_instances() {
 #[test]
 fn daemon_restart_keeps_routes() {
     let home = TestHome::new();
-    home.up(&home.manifest("pair.toml", PAIR));
+    home.up(&home.manifest("pair.toml", APP));
     let port = home.gateway_port();
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -117,7 +117,7 @@ fn daemon_restart_keeps_routes() {
 #[test]
 fn killed_shim_kills_and_replaces_instance() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     home.up(&manifest);
     let (id, pid) = home.instance("api");
     kill(parent_of(pid), "KILL");
@@ -137,7 +137,7 @@ fn parent_of(pid: u32) -> u32 {
 #[test]
 fn logs_are_kept_across_restarts_and_parsed() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     home.up(&manifest);
     let (id, _) = home.instance("api");
     home.run(["restart", "api"]).expect_code(0);
@@ -167,7 +167,7 @@ fn logs_are_kept_across_restarts_and_parsed() {
 #[test]
 fn logs_work_without_app_or_daemon() {
     let home = TestHome::new();
-    let manifest = home.manifest("app.toml", PAIR);
+    let manifest = home.manifest("app.toml", APP);
     home.up(&manifest);
     let read = |args: &[&str]| {
         let output = home.run([&["logs"], args].concat());
@@ -184,16 +184,19 @@ fn logs_work_without_app_or_daemon() {
         !home.run(["daemon", "status"]).0.status.success(),
         "the daemon exits with its last app"
     );
-    let (gone, other) = (
+    let (not_running_message, other) = (
         "pair is not running",
         "app = \"other\"\n[service.a]\nrun = \"sh -c 'echo there; exec sleep 1000'\"\n",
     );
-    assert!(read(&[]).contains(gone));
+    assert!(read(&[]).contains(not_running_message));
     home.run(["logs", "nobody"]).expect_code(5);
     home.up(&home.manifest("other.toml", other));
     for args in [&[][..], &["api"], &["pair/api"], &["--app", "pair"], &["--app", "app.toml"]] {
         let stderr = read(args);
-        assert!(stderr.contains(gone) && stderr.lines().count() == 1, "{args:?}: {stderr}");
+        assert!(
+            stderr.contains(not_running_message) && stderr.lines().count() == 1,
+            "{args:?}: {stderr}"
+        );
     }
     home.run(["logs", "nobody"]).expect_code(3);
 }
@@ -201,7 +204,7 @@ fn logs_work_without_app_or_daemon() {
 #[test]
 fn test_runs_command_and_cleans_up() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     let manifest = manifest.to_str().expect("text");
     let output = home.run(["test", manifest, "--", "sh", "-c", "test -n \"$API_URL\" && exit 7"]);
     output.expect_code(7);
@@ -238,7 +241,7 @@ fn concurrent_commands_start_one_daemon() {
 #[test]
 fn ps_reports_instances_without_daemon() {
     let home = TestHome::new();
-    home.up(&home.manifest("pair.toml", PAIR));
+    home.up(&home.manifest("pair.toml", APP));
     home.run(["daemon", "stop"]).expect_code(0);
     let output = home.run(["ps"]);
     output.expect_code(0);
@@ -248,10 +251,10 @@ fn ps_reports_instances_without_daemon() {
 #[test]
 fn test_rejects_running_app() {
     let home = TestHome::new();
-    let manifest = home.manifest("pair.toml", PAIR);
+    let manifest = home.manifest("pair.toml", APP);
     home.up(&manifest);
     let before = home.instance("api");
-    let refused = || {
+    let expect_rejected = || {
         let output = home.run(["test", manifest.to_str().expect("text"), "--", "true"]);
         output.expect_code(4);
         output.expect_stderr("nothing was changed");
@@ -260,16 +263,16 @@ fn test_rejects_running_app() {
         });
         assert_eq!(home.instance("api"), before);
     };
-    refused();
+    expect_rejected();
     // The same applies if the daemon has died and `synod test` starts a new one.
     kill(home.daemon_pid(), "KILL");
-    refused();
+    expect_rejected();
 }
 
 #[test]
 fn broken_pipe_exits_quietly() {
     let home = TestHome::new();
-    home.up(&home.manifest("pair.toml", PAIR));
+    home.up(&home.manifest("pair.toml", APP));
     let mut logs = home
         .command(["logs", "--follow"])
         .stdout(Stdio::piped())

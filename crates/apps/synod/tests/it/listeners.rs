@@ -15,8 +15,8 @@ use shop::OrderShop;
 #[test]
 fn delivers_in_order_across_crashes() {
     let mut shop = OrderShop::new(&["mail"], &[]);
-    for nth in 0..300 {
-        match nth {
+    for order_index in 0..300 {
+        match order_index {
             50 | 200 => shop.kill(&["listener.py", "mail"]),
             // The gateway restarts the daemon.
             100 => kill(shop.home.daemon_pid(), "KILL"),
@@ -53,7 +53,7 @@ fn every_order_survives_kills_at_random() {
     }
     shop.check();
     shop.check_rebuilt("mail");
-    println!("{} orders, {killed} kills", shop.count);
+    println!("{} orders, {killed} kills", shop.order_count);
 }
 
 /// A seeded generator, so that a run can be repeated.

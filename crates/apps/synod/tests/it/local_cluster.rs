@@ -62,7 +62,7 @@ impl LocalClusterFixture {
     }
 
     /// Waits until the member has rejoined the cluster.
-    fn wait_for(&self, name: &str) {
+    fn wait_for_rejoin(&self, name: &str) {
         let member_dir = self.home.data_dir().join(format!("members-3/{name}/data"));
         let member_dir = member_dir.to_str().expect("text");
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -115,7 +115,7 @@ fn app_serves_and_updates_while_members_are_killed() {
         for name in ["n1", "n2", "n3"] {
             cluster.kill(name);
             cluster.update_app(name);
-            cluster.wait_for(name);
+            cluster.wait_for_rejoin(name);
         }
         let leader = cluster.leader();
         cluster.kill(&leader);
@@ -144,15 +144,18 @@ fn doctor_authenticates_with_certificate() {
     let home = &cluster.home;
     let url = cluster.members()["members"][0]["client_urls"][0].as_str().expect("text").to_owned();
     let path = |name: &str| home.data_dir().join("members-3").join(name).display().to_string();
-    let (elsewhere, ca, own) = (path("nobody"), path("authority.pem"), path("n1/data/member.pem"));
-    let from_elsewhere = |extra_args: &[&str]| {
-        home.run([&["--data-dir", &elsewhere, "doctor", "--endpoint", &url], extra_args].concat())
+    let (other_data_dir, ca, member_pem) =
+        (path("nobody"), path("authority.pem"), path("n1/data/member.pem"));
+    let doctor_from_other_dir = |extra_args: &[&str]| {
+        home.run(
+            [&["--data-dir", &other_data_dir, "doctor", "--endpoint", &url], extra_args].concat(),
+        )
     };
-    let certificates = ["--cacert", &ca, "--cert", &own, "--key", &own];
+    let certificates = ["--cacert", &ca, "--cert", &member_pem, "--key", &member_pem];
     for output in [
         home.run(["doctor"]),
         home.run(["doctor", "--endpoint", &url]),
-        from_elsewhere(&certificates),
+        doctor_from_other_dir(&certificates),
     ] {
         output.expect_code(0);
         assert!(output.stdout().contains("3 of 3 voters respond"), "{}", output.stdout());
@@ -160,13 +163,13 @@ fn doctor_authenticates_with_certificate() {
     for (extra_args, code, needle) in [
         (&[][..], 6, "--cacert"),
         (&["--cacert", &ca], 6, "a client certificate if it requires one"),
-        (&["--cacert", &ca, "--cert", &own], 2, "--key"),
+        (&["--cacert", &ca, "--cert", &member_pem], 2, "--key"),
     ] {
-        let output = from_elsewhere(extra_args);
+        let output = doctor_from_other_dir(extra_args);
         output.expect_code(code);
         output.expect_stderr(needle);
     }
-    let list = ["--data-dir", &elsewhere, "member", "list", "--endpoint", &url];
+    let list = ["--data-dir", &other_data_dir, "member", "list", "--endpoint", &url];
     home.run([&list[..], &certificates].concat()).expect_code(0);
 }
 

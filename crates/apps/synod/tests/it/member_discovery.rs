@@ -294,8 +294,8 @@ fn command_uses_first_reachable_endpoint() {
     for command in [&["member", "list"][..], &["doctor"], &["snapshot", "save", "backup"]] {
         home.run([command, &["--endpoint", &both]].concat()).expect_code(0);
     }
-    let none = format!("{dead_url},{}", cluster.client_url("n3"));
-    let output = home.run(["member", "list", "--endpoint", &none]);
+    let dead_urls = format!("{dead_url},{}", cluster.client_url("n3"));
+    let output = home.run(["member", "list", "--endpoint", &dead_urls]);
     output.expect_code(5);
     output.expect_stderr(&cluster.address("n2"));
     output.expect_stderr(&cluster.address("n3"));

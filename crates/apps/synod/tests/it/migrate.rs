@@ -68,14 +68,14 @@ impl KvLeaseClient {
         self.lease.lease_revoke(LeaseRevokeRequest { id }).await.expect("revoked");
     }
 
-    fn everything(revision: i64) -> RangeRequest {
+    fn range_all(revision: i64) -> RangeRequest {
         let (key, range_end) = (vec![0].into(), vec![0].into());
         RangeRequest { key, range_end, revision, ..Default::default() }
     }
 
     /// Returns all keys in creation order, and the current revision.
     async fn content(&mut self) -> (Vec<KeyValue>, i64) {
-        let response = self.kv.range(Self::everything(0)).await.expect("read").into_inner();
+        let response = self.kv.range(Self::range_all(0)).await.expect("read").into_inner();
         let mut kvs = response.kvs;
         kvs.sort_by_key(|kv| kv.create_revision);
         (kvs, response.header.expect("a header").revision)
@@ -102,9 +102,13 @@ struct MigrateProcess {
 }
 
 impl MigrateProcess {
-    fn start(old: &ProcessCluster, new: &ProcessCluster, extra_args: &[&str]) -> Self {
-        let source = old.client_url("n1").replace("http://", "etcd://");
-        Self::with_args(&[&[&*source, "--to", &new.client_url("n1")], extra_args].concat())
+    fn start(
+        old_cluster: &ProcessCluster,
+        new_cluster: &ProcessCluster,
+        extra_args: &[&str],
+    ) -> Self {
+        let source = old_cluster.client_url("n1").replace("http://", "etcd://");
+        Self::with_args(&[&[&*source, "--to", &new_cluster.client_url("n1")], extra_args].concat())
     }
 
     fn with_args(args: &[&str]) -> Self {
@@ -152,8 +156,9 @@ impl Drop for MigrateProcess {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn migrates_under_write_load() {
-    let (mut old, new) = (ProcessCluster::new(1), ProcessCluster::new(3));
-    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
+    let (mut old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(3));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old_cluster), KvLeaseClient::connect(&new_cluster));
     // The lock queue's creation order differs from its key order.
     for lease in [0x7c, 0x7b, 0x7a] {
         source.grant(lease).await;
@@ -162,30 +167,31 @@ async fn migrates_under_write_load() {
     for n in 0..500 {
         source.put(format!("before/{n}"), 0).await;
     }
-    let load = WriteLoad::start(&old);
+    let load = WriteLoad::start(&old_cluster);
 
     // An interrupted migration leaves a partial copy, which the next one completes.
-    let mut interrupted = MigrateProcess::start(&old, &new, &[]);
+    let mut interrupted = MigrateProcess::start(&old_cluster, &new_cluster, &[]);
     interrupted.wait_for("copying");
     drop(interrupted);
     target.put("before/that was not there".into(), 0).await;
-    let mut refused = MigrateProcess::start(&old, &new, &[]);
+    let mut refused = MigrateProcess::start(&old_cluster, &new_cluster, &[]);
     refused.wait_for("pass --replace");
     assert_eq!(refused.wait_for_exit(), Some(4));
 
-    let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
+    let mut migration =
+        MigrateProcess::start(&old_cluster, &new_cluster, &["--follow", "--replace"]);
     migration.wait_for("is in sync");
     source.grant(0x79).await;
     source.put("lock/79".into(), 0x79).await;
     source.put("after".into(), 0).await;
-    load.check(&old).await;
+    load.check(&old_cluster).await;
 
     // Compact revisions that the migration has not seen, which forces a full copy.
     migration.signal("-STOP");
-    old.kill("n1");
-    old.start("n1", &[]);
-    old.wait_until_ready("n1");
-    source = KvLeaseClient::connect(&old);
+    old_cluster.kill("n1");
+    old_cluster.start("n1", &[]);
+    old_cluster.wait_until_ready("n1");
+    source = KvLeaseClient::connect(&old_cluster);
     for n in 0..3 {
         source.put(format!("unseen/{n}"), 0).await;
     }
@@ -201,41 +207,41 @@ async fn migrates_under_write_load() {
     assert_eq!(migration.wait_for_exit(), Some(0));
 
     let ((expected, newest), (found, _)) = (source.content().await, target.content().await);
-    let plain = |kvs: &[KeyValue]| -> BTreeMap<Vec<u8>, (Vec<u8>, i64)> {
+    let without_revisions = |kvs: &[KeyValue]| -> BTreeMap<Vec<u8>, (Vec<u8>, i64)> {
         kvs.iter().map(|kv| (kv.key.to_vec(), (kv.value.to_vec(), kv.lease))).collect()
     };
-    assert_eq!(plain(&found), plain(&expected));
+    assert_eq!(without_revisions(&found), without_revisions(&expected));
     assert_eq!(target.leases().await, source.leases().await);
     let queue = found.iter().filter(|kv| kv.key.starts_with(b"lock/")).map(|kv| &kv.key[5..]);
     assert_eq!(queue.collect::<Vec<_>>(), [b"7c", b"7b", b"7a", b"79"]);
     // A client that still uses a revision of the source gets a compaction error, and must read
     // again.
     assert!(found.iter().all(|kv| kv.create_revision > newest));
-    let past = target.kv.range(KvLeaseClient::everything(newest)).await.expect_err("compacted");
-    assert_eq!(past.code(), Code::OutOfRange, "{past:?}");
+    let error = target.kv.range(KvLeaseClient::range_all(newest)).await.expect_err("compacted");
+    assert_eq!(error.code(), Code::OutOfRange, "{error:?}");
 
-    let mut again = MigrateProcess::start(&old, &new, &["--replace"]);
+    let mut again = MigrateProcess::start(&old_cluster, &new_cluster, &["--replace"]);
     again.wait_for(" 0 keys were written");
     assert_eq!(again.wait_for_exit(), Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cutover_fails_fast_if_source_is_down() {
-    let (mut old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
-    let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
+    let (mut old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let mut migration = MigrateProcess::start(&old_cluster, &new_cluster, &["--follow"]);
     migration.wait_for("is in sync");
-    old.kill("n1");
+    old_cluster.kill("n1");
     migration.wait_for("source unreachable since");
 
-    old.start("n1", &[]);
-    old.wait_until_ready("n1");
-    KvLeaseClient::connect(&old).put("later".into(), 0).await;
-    let mut target = KvLeaseClient::connect(&new);
+    old_cluster.start("n1", &[]);
+    old_cluster.wait_until_ready("n1");
+    KvLeaseClient::connect(&old_cluster).put("later".into(), 0).await;
+    let mut target = KvLeaseClient::connect(&new_cluster);
     while target.content().await.0.is_empty() {
         tokio::task::yield_now().await;
     }
 
-    old.kill("n1");
+    old_cluster.kill("n1");
     migration.wait_for("source unreachable since");
     let started = Instant::now();
     migration.signal("-INT");
@@ -246,13 +252,15 @@ async fn cutover_fails_fast_if_source_is_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn migrates_with_tls_and_auth() {
-    let (old, new) = (SecuredCluster::start(), SecuredCluster::start());
-    let (mut source, mut target) =
-        (KvLeaseClient::connect(&old.cluster), KvLeaseClient::connect(&new.cluster));
+    let (old_cluster, new_cluster) = (SecuredCluster::start(), SecuredCluster::start());
+    let (mut source, mut target) = (
+        KvLeaseClient::connect(&old_cluster.cluster),
+        KvLeaseClient::connect(&new_cluster.cluster),
+    );
     source.put("before".into(), 0).await;
-    let password_file = old.enable_auth().await;
-    let (from, to) = (old.tls_url(), new.tls_url());
-    let (source_tls, target_tls) = (&old.pem_file, &new.pem_file);
+    let password_file = old_cluster.enable_auth().await;
+    let (from, to) = (old_cluster.tls_url(), new_cluster.tls_url());
+    let (source_tls, target_tls) = (&old_cluster.pem_file, &new_cluster.pem_file);
     let source_tls =
         ["--source-cacert", source_tls, "--source-cert", source_tls, "--source-key", source_tls];
     let target_tls =
@@ -268,7 +276,7 @@ async fn migrates_with_tls_and_auth() {
     // Setting the password revokes all tokens, even if the password is unchanged.
     let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
-    let mut users = old.auth_client();
+    let mut users = old_cluster.auth_client();
     let token = users.authenticate(login.clone()).await.expect("authenticate").into_inner().token;
     let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
     users.user_change_password(with_token(change, &token)).await.expect("changed");
@@ -285,21 +293,29 @@ async fn migrates_with_tls_and_auth() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn migrates_prefix_with_limited_permissions() {
-    let (old, new) = (SecuredCluster::start(), ProcessCluster::new(1));
+    let (old_cluster, new_cluster) = (SecuredCluster::start(), ProcessCluster::new(1));
     let (mut source, mut target) =
-        (KvLeaseClient::connect(&old.cluster), KvLeaseClient::connect(&new));
+        (KvLeaseClient::connect(&old_cluster.cluster), KvLeaseClient::connect(&new_cluster));
     source.put("part/key".into(), 0).await;
     source.put("secret".into(), 0).await;
-    old.add_reader("part/", "part0").await;
-    let password_file = old.enable_auth().await;
+    old_cluster.add_reader("part/", "part0").await;
+    let password_file = old_cluster.enable_auth().await;
     let user = ["--source-user", "reader", "--source-password-file", &password_file];
     let prefix_args = ["--prefix", "part/", "--follow"];
-    let mut migration =
-        MigrateProcess::start(&old.cluster, &new, &[&user[..], &prefix_args].concat());
+    let mut migration = MigrateProcess::start(
+        &old_cluster.cluster,
+        &new_cluster,
+        &[&user[..], &prefix_args].concat(),
+    );
     migration.wait_for("is in sync");
     let login = AuthenticateRequest { name: "root".into(), password: PASSWORD.into() };
-    let token =
-        old.auth_client().authenticate(login).await.expect("authenticate").into_inner().token;
+    let token = old_cluster
+        .auth_client()
+        .authenticate(login)
+        .await
+        .expect("authenticate")
+        .into_inner()
+        .token;
     for key in ["part/later", "secret"] {
         let put = PutRequest { key: key.into(), value: "v".into(), ..Default::default() };
         source.kv.put(with_token(put, &token)).await.expect("written");
@@ -317,14 +333,14 @@ async fn migrates_prefix_with_limited_permissions() {
 /// One round trip on this link takes longer than the interval between lease polls.
 #[tokio::test(flavor = "multi_thread")]
 async fn follows_new_leases_over_slow_link() {
-    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
-    let address = old.client_url("n1").replace("http://", "");
+    let (old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let address = old_cluster.client_url("n1").replace("http://", "");
     let link = SlowLink::new(&address, Duration::from_millis(300)).await;
     let source = format!("etcd://{}", link.address);
     let mut migration =
-        MigrateProcess::with_args(&[&source, "--to", &new.client_url("n1"), "--follow"]);
+        MigrateProcess::with_args(&[&source, "--to", &new_cluster.client_url("n1"), "--follow"]);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let mut writer = KvLeaseClient::connect(&old);
+    let mut writer = KvLeaseClient::connect(&old_cluster);
     let writing = tokio::spawn(async move {
         let mut stopped = stopped;
         let mut id = 0x1000;
@@ -336,7 +352,8 @@ async fn follows_new_leases_over_slow_link() {
         }
     });
     migration.wait_for("is in sync");
-    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old_cluster), KvLeaseClient::connect(&new_cluster));
     let written = source.content().await.0.len();
     let followed = async {
         while target.content().await.0.len() <= written {

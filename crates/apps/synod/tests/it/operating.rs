@@ -146,10 +146,10 @@ fn sighup_reloads_client_ca_only_if_valid() {
     cluster.start("n1", &["--client-cert", &old, "--client-key", &old, "--client-ca", &ca]);
     wait_until_serving(&cluster, "n1");
     let url = format!("https://{}:2379", cluster.address("n1"));
-    let is_admitted = |own: &str| {
+    let is_admitted = |client_pem: &str| {
         let list = ["member", "list", "--endpoint", &url, "--cacert", &old];
         cluster
-            .synod("n1", &[&list[..], &["--cert", own, "--key", own]].concat())
+            .synod("n1", &[&list[..], &["--cert", client_pem, "--key", client_pem]].concat())
             .0
             .status
             .success()
@@ -172,8 +172,8 @@ fn sighup_reloads_peer_certificates() {
     let initial_cluster = cluster.initial_cluster(2);
     let [first, second] = ["n1", "n2"].map(|name| {
         let file = write_pem(&cluster, &format!("{name}.pem"));
-        let own = ["--peer-cert", &file, "--peer-key", &file, "--peer-ca", &file];
-        cluster.start(name, &[&own[..], &["--initial-cluster", &initial_cluster]].concat());
+        let tls_args = ["--peer-cert", &file, "--peer-key", &file, "--peer-ca", &file];
+        cluster.start(name, &[&tls_args[..], &["--initial-cluster", &initial_cluster]].concat());
         file
     });
     cluster.wait_for_log("n2", "invalid peer certificate");
@@ -257,12 +257,13 @@ fn doctor_warns_of_expiring_certificate() {
         "n2",
         &["--initial-cluster", &initial_cluster, "--client-cert", &file, "--client-key", &file],
     );
-    let found = |state, needle| wait_for_finding(&cluster, "n1", ["certificates", state, needle]);
-    found("warning", "the client certificate of n2 expires in 5 days");
+    let expect_finding =
+        |state, needle| wait_for_finding(&cluster, "n1", ["certificates", state, needle]);
+    expect_finding("warning", "the client certificate of n2 expires in 5 days");
     write_expiring_cert(&path, SystemTime::now() - DAY * 3);
-    found("bad", "expired 3 days ago");
+    expect_finding("bad", "expired 3 days ago");
     write_expiring_cert(&path, SystemTime::now() + DAY * 201 / 2);
-    found("good", "100 days");
+    expect_finding("good", "100 days");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::home::{TestHome, WAIT_TIMEOUT};
 
 /// Prints a long JSON line and a partial line, and completes that line once the file `go` exists.
-const STEPS: &str = r#"
+const PARTIAL_LINE_APP: &str = r#"
 app = "steps"
 
 [service.setup]
@@ -28,7 +28,7 @@ health.ready = "none"
 #[test]
 fn logs_show_partial_and_long_lines() {
     let home = TestHome::new();
-    home.up(&home.manifest("app.toml", STEPS));
+    home.up(&home.manifest("app.toml", PARTIAL_LINE_APP));
     let mut follow =
         home.command(["logs", "-f"]).stdout(Stdio::piped()).spawn().expect("run synod");
     let mut lines = BufReader::new(follow.stdout.take().expect("piped stdio")).lines();
@@ -55,7 +55,7 @@ fn logs_show_partial_and_long_lines() {
 #[test]
 fn ps_agrees_with_and_without_daemon() {
     let home = TestHome::new();
-    home.up(&home.manifest("app.toml", STEPS));
+    home.up(&home.manifest("app.toml", PARTIAL_LINE_APP));
     let ps = |args: &[&str]| home.run([&["ps"], args].concat());
     let row = home.instances(None).remove(0);
     assert!(row["restarts"] == 0 && row["started_ms"].is_u64(), "{row:#}");
@@ -95,8 +95,8 @@ ports.http = "auto"
         .spawn()
         .expect("run synod");
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    let starts = |row: &Value| row["state"] == "starting" && row["pid"].is_number();
-    while !home.ps()["instances"].as_array().is_some_and(|rows| rows.iter().any(starts)) {
+    let is_starting = |row: &Value| row["state"] == "starting" && row["pid"].is_number();
+    while !home.ps()["instances"].as_array().is_some_and(|rows| rows.iter().any(is_starting)) {
         assert!(Instant::now() < deadline, "the service did not start: {:#}", home.ps());
     }
     std::fs::write(home.path("go"), "").expect("write file");

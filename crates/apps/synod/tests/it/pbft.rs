@@ -263,8 +263,8 @@ fn evidence_verifies_offline() {
         fs::write(pbft.path("lie.json"), synod_pbft_client::evidence::to_json(evidence, &epochs))
     };
     write(&evidence).unwrap();
-    let convicted = pbft.json("nobody", "evidence verify lie.json");
-    assert!(convicted["member"] == "n3" && convicted["position"] == 7, "{convicted}");
+    let verified = pbft.json("nobody", "evidence verify lie.json");
+    assert!(verified["member"] == "n3" && verified["position"] == 7, "{verified}");
     evidence.second.vote.digest = Hash([3; 32]);
     write(&evidence).unwrap();
     pbft.run("nobody", "evidence verify lie.json").expect_code(1);
@@ -316,10 +316,10 @@ fn change_members(pbft: &mut RosterCluster) {
     });
     pbft.cluster.stop("n2");
     pbft.start_with_latest_roster("n2", "n2-new");
-    let old = pbft.run_ok("nobody", "keygen --show n2.key").stdout();
-    let back = pbft.run("n1", &format!("roster set-key n2 --key {}", old.trim()));
-    back.expect_code(4);
-    back.expect_stderr("was retired");
+    let old_key = pbft.run_ok("nobody", "keygen --show n2.key").stdout();
+    let revert_output = pbft.run("n1", &format!("roster set-key n2 --key {}", old_key.trim()));
+    revert_output.expect_code(4);
+    revert_output.expect_stderr("was retired");
 
     pbft.endorse(&["n2-new", "n3", "n4", "n5"], "roster remove-member n1");
     pbft.run_ok("n1", "roster remove-member n1").expect_stderr("in force already");

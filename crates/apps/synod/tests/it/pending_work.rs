@@ -7,9 +7,9 @@ use std::time::Instant;
 use crate::console::ConsoleLink;
 use crate::home::{TestHome, WAIT_TIMEOUT};
 
-const WEB: &str = "app = 'shop'\n[service.web]\nrun = '$OBEDIENT'\nports.http = 'auto'\n";
+const BASE_MANIFEST: &str = "app = 'shop'\n[service.web]\nrun = '$OBEDIENT'\nports.http = 'auto'\n";
 
-const CHECKOUT: &str = r#"
+const CHECKOUT_SECTIONS: &str = r#"
 [service.pay]
 run = "$OBEDIENT"
 ports.http = "auto"
@@ -19,7 +19,7 @@ steps = [{ name = "pay", call = "pay:/", undo = "pay:/" }, { name = "boss", appr
 "#;
 
 /// The service responds with 404 at this path, and the saga's event never comes.
-const STUCK: &str = r#"
+const STUCK_WORK_SECTIONS: &str = r#"
 [subscription.orders]
 on = "order"
 to = "web:/env/UNSET"
@@ -62,14 +62,17 @@ fn metrics(home: &TestHome) -> String {
 #[test]
 fn up_down_and_clear_report_affected_work() {
     let home = TestHome::new();
-    home.up(&home.manifest("app.toml", &format!("{WEB}{CHECKOUT}[subscription.jobs]\non = 'old'")));
+    home.up(&home.manifest(
+        "app.toml",
+        &format!("{BASE_MANIFEST}{CHECKOUT_SECTIONS}[subscription.jobs]\non = 'old'"),
+    ));
     home.run(["saga", "start", "checkout", "--key", "1", "--wait", "0s"]);
     for command in ["event publish old"; 3].into_iter().chain(["event publish old --in 1h"]) {
         run_ok(&home, command);
     }
     assert_eq!(run_ok(&home, "up --plan").trim(), "app shop: nothing to change");
 
-    home.manifest("app.toml", &format!("{WEB}[subscription.jobs]\non = 'new'"));
+    home.manifest("app.toml", &format!("{BASE_MANIFEST}[subscription.jobs]\non = 'new'"));
     let affected = [
         "service pay is not in the manifest, but is needed by 1 unfinished saga (checkout.1)",
         "saga checkout is removed; its old definition still applies to 1 unfinished saga",
@@ -95,7 +98,9 @@ fn up_down_and_clear_report_affected_work() {
 fn reports_stuck_work_in_cli_console_and_metrics() {
     let home = TestHome::new();
     let link = ConsoleLink::find_in(
-        &home.up(&home.manifest("app.toml", &format!("{WEB}{STUCK}"))).stderr(),
+        &home
+            .up(&home.manifest("app.toml", &format!("{BASE_MANIFEST}{STUCK_WORK_SECTIONS}")))
+            .stderr(),
     );
     run_ok(&home, "event publish shipped --subject 1");
     for _ in 0..3 {
@@ -124,7 +129,9 @@ fn reports_stuck_work_in_cli_console_and_metrics() {
     wait_for(|| link.request("GET /?app=shop", &[&cookie]), &findings);
     assert_contains(&run_ok(&home, "ps --output json"), &findings);
 
-    let renamed = format!("{WEB}{STUCK}").replace("web", "site").replace("orders", "sales");
+    let renamed = format!("{BASE_MANIFEST}{STUCK_WORK_SECTIONS}")
+        .replace("web", "site")
+        .replace("orders", "sales");
     home.manifest("app.toml", &renamed.replace("subscription.mail", "subscription.staff"));
     assert_contains(&run_ok(&home, "up --plan"), &["synod event replay sales --from"]);
 

@@ -151,8 +151,8 @@ impl ProcessCluster {
             (output.0.status.code() == Some(0)).then_some(())?;
             let listing: Value = serde_json::from_slice(&output.0.stdout).ok()?;
             let members = listing["members"].as_array()?;
-            let own = members.iter().find(|member| member["name"] == name)?;
-            own["client_urls"].as_array().filter(|urls| !urls.is_empty()).map(drop)
+            let member_entry = members.iter().find(|member| member["name"] == name)?;
+            member_entry["client_urls"].as_array().filter(|urls| !urls.is_empty()).map(drop)
         });
     }
 

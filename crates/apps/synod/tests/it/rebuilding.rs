@@ -13,7 +13,7 @@ use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 
 /// Stores events in SQLite by position. `GET` returns the row count and the name of the data
 /// directory.
-const LIST: &str = r#"
+const READ_MODEL_SCRIPT: &str = r#"
 import http.server, os, sqlite3, threading
 
 path = os.path.join(os.environ["SYNOD_DATA"], "rows.db")
@@ -99,25 +99,26 @@ fn rows(directory: &Path) -> Vec<String> {
 
 #[test]
 fn rebuild_preserves_rows_and_keeps_serving() {
-    const BEFORE: u64 = 200;
+    const INITIAL_EVENTS: u64 = 200;
     let home = TestHome::new();
-    fs::write(home.path("list.py"), LIST).expect("a script");
+    fs::write(home.path("list.py"), READ_MODEL_SCRIPT).expect("a script");
     let manifest = home.path("app.toml");
     fs::write(&manifest, APP).expect("a manifest");
     home.up(&manifest);
-    for id in 0..BEFORE {
+    for id in 0..INITIAL_EVENTS {
         publish(&home, id);
     }
 
-    let (stop, sent, port) = (AtomicBool::new(false), AtomicU64::new(BEFORE), home.gateway_port());
+    let (stop, published, port) =
+        (AtomicBool::new(false), AtomicU64::new(INITIAL_EVENTS), home.gateway_port());
     let deadline = Instant::now() + WAIT_TIMEOUT;
     thread::scope(|scope| {
         scope.spawn(|| {
             // Publish each event only once the previous one is readable, so that the rebuild can
             // catch up.
             while !stop.load(Ordering::Relaxed) {
-                publish(&home, sent.load(Ordering::Relaxed));
-                let count = sent.fetch_add(1, Ordering::Relaxed) + 1;
+                publish(&home, published.load(Ordering::Relaxed));
+                let count = published.fetch_add(1, Ordering::Relaxed) + 1;
                 while read(port).0 < count {
                     assert!(Instant::now() < deadline, "{:?} of {count}", read(port));
                 }
@@ -138,13 +139,13 @@ fn rebuild_preserves_rows_and_keeps_serving() {
         stop.store(true, Ordering::Relaxed);
         rebuilt.expect_code(0);
     });
-    let sent = sent.into_inner();
-    while read(port) != (sent, "rows.1".to_owned()) {
-        assert!(Instant::now() < deadline, "{:?} of {sent}", read(port));
+    let published = published.into_inner();
+    while read(port) != (published, "rows.1".to_owned()) {
+        assert!(Instant::now() < deadline, "{:?} of {published}", read(port));
     }
     home.wait_for("list", "the old instance to go", |rows| rows.len() == 1);
     let (old, new) = (rows(&home.path("rows")), rows(&home.path("rows.1")));
-    assert!(old.len() as u64 >= BEFORE && new.len() as u64 == sent);
+    assert!(old.len() as u64 >= INITIAL_EVENTS && new.len() as u64 == published);
     assert_eq!(old, new[..old.len()], "each event once, in the same order");
 
     // Later starts use the new directory, and pruning removes the old one.
@@ -155,7 +156,7 @@ fn rebuild_preserves_rows_and_keeps_serving() {
     }
     home.run(["down", "shop"]).expect_code(0);
     home.up(&manifest);
-    assert_eq!(read(port), (sent, "rows.1".to_owned()));
+    assert_eq!(read(port), (published, "rows.1".to_owned()));
     let listed = home.run(["projection", "ls"]).stdout();
-    assert!(listed.contains("rows.1") && listed.contains(&sent.to_string()), "{listed}");
+    assert!(listed.contains("rows.1") && listed.contains(&published.to_string()), "{listed}");
 }

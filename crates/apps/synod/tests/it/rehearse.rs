@@ -9,12 +9,12 @@ use crate::home::{CliOutput, TestHome};
 /// An app that charges for orders. The variable `idempotent` controls whether `payment` honours
 /// idempotency keys.
 const MANIFEST: &str = include_str!("rehearse/app.toml");
-const PROGRAMS: &str = include_str!("rehearse/bank.py");
+const BANK_SCRIPT: &str = include_str!("rehearse/bank.py");
 
-fn bank() -> TestHome {
+fn bank_app() -> TestHome {
     let home = TestHome::new();
     home.manifest("app.toml", MANIFEST);
-    fs::write(home.path("bank.py"), PROGRAMS).expect("a script");
+    fs::write(home.path("bank.py"), BANK_SCRIPT).expect("a script");
     home
 }
 
@@ -32,15 +32,15 @@ fn report(output: &CliOutput) -> Value {
 
 #[test]
 fn detects_double_charge_reproducibly() {
-    let home = bank();
+    let home = bank_app();
     let run_case = || {
         let output = rehearse(&home, &[&DOUBLE_CHARGE_ARGS[..], &["--seed", "2"], &LOAD].concat());
         output.expect_code(1);
         let report = report(&output);
         // The gateway records one span per attempt.
         let spans = report["trace"]["spans"].as_array().expect("a trace");
-        let paid = spans.iter().filter(|span| span["service"] == "payment").count();
-        assert_eq!(paid, 2, "{spans:#?}");
+        let payment_spans = spans.iter().filter(|span| span["service"] == "payment").count();
+        assert_eq!(payment_spans, 2, "{spans:#?}");
         report["case"].clone()
     };
     let case = run_case();
@@ -55,7 +55,7 @@ fn detects_double_charge_reproducibly() {
 
 #[test]
 fn detects_non_idempotent_saga_step() {
-    let output = rehearse(&bank(), &[&DOUBLE_CHARGE_ARGS[..], &["--seed", "2"]].concat());
+    let output = rehearse(&bank_app(), &[&DOUBLE_CHARGE_ARGS[..], &["--seed", "2"]].concat());
     output.expect_code(1);
     let case = report(&output)["case"].clone();
     let finding = &case["findings"][0];
@@ -67,7 +67,7 @@ fn detects_non_idempotent_saga_step() {
 
 #[test]
 fn correct_app_passes_on_copied_data() {
-    let home = bank();
+    let home = bank_app();
     fs::create_dir(home.path("charges")).expect("a directory");
     fs::write(home.path("charges/kept"), "as it was").expect("a file");
     let faults = "cut,kill-called,kill-caller,kill-daemon,lose-answer,send-twice";
@@ -75,14 +75,14 @@ fn correct_app_passes_on_copied_data() {
     output.expect_code(0);
     let report = report(&output);
     assert!(report["faults"].as_u64().is_some_and(|faults| faults > 0), "{report}");
-    let left: Vec<_> =
+    let entries: Vec<_> =
         fs::read_dir(home.path("charges")).expect("list directory").flatten().collect();
-    assert_eq!(left.len(), 1, "the app worked on a copy: {left:?}");
+    assert_eq!(entries.len(), 1, "the app worked on a copy: {entries:?}");
 }
 
 #[test]
 fn rejects_app_with_external_address() {
-    let home = bank();
+    let home = bank_app();
     let with_bank = MANIFEST.replace("env = {", "env = { BANK = \"https://u:secret@bank.test/\",");
     home.manifest("app.toml", &with_bank);
     let output = rehearse(&home, &["--seed", "1"]);
@@ -94,19 +94,20 @@ fn rejects_app_with_external_address() {
 
 #[test]
 fn rejects_app_that_opens_real_files() {
-    let home = bank();
-    let own = PROGRAMS.replace("os.environ[\"SYNOD_DATA\"] + \"/charges.db\"", "\"own.db\"");
-    let opened = own.replace(
+    let home = bank_app();
+    let script_with_own_db =
+        BANK_SCRIPT.replace("os.environ[\"SYNOD_DATA\"] + \"/charges.db\"", "\"own.db\"");
+    let script = script_with_own_db.replace(
         "else:\n    HTTPServer",
         "else:\n    kept = open(\"own.db\", \"a\")\n    HTTPServer",
     );
-    fs::write(home.path("bank.py"), opened).expect("a script");
+    fs::write(home.path("bank.py"), script).expect("a script");
     let output = rehearse(&home, &[&["--faults", "cut", "--seed", "1"], &LOAD[..]].concat());
     output.expect_code(6);
     output.expect_stderr("own.db, which is outside the rehearsal's copy");
     assert_eq!(fs::metadata(home.path("own.db")).expect("file metadata").len(), 0);
-    let allowed = ["--faults", "cut", "--seed", "1", "--allow", "own.db"];
-    rehearse(&home, &[&allowed, &LOAD[..]].concat()).expect_code(0);
+    let allow_args = ["--faults", "cut", "--seed", "1", "--allow", "own.db"];
+    rehearse(&home, &[&allow_args, &LOAD[..]].concat()).expect_code(0);
 }
 
 /// The saga `sale` pays and then fails to ship, and `mail` subscribes to undone sagas. The service
@@ -209,8 +210,9 @@ fn fails_if_no_fault_was_injected() {
     let output = rehearse(&home, &["--", "true"]);
     output.expect_code(2);
     output.expect_stderr("the load made no calls");
-    let spared = ["--faults", "kill-caller", "--seed", "1", "--", "python3", "desk.py", "load"];
-    let output = rehearse(&home, &spared);
+    let inapplicable_fault_args =
+        ["--faults", "kill-caller", "--seed", "1", "--", "python3", "desk.py", "load"];
+    let output = rehearse(&home, &inapplicable_fault_args);
     output.expect_code(2);
     output.expect_stderr("no fault was injected");
 }

@@ -76,8 +76,8 @@ fn is_compatible(golden: &Value, actual: &Value, exact: bool) -> bool {
     }
 }
 
-fn replay(home: &TestHome, exchange: &TranscriptEntry) -> (i32, Value) {
-    let TranscriptEntry { command, request, key, body, .. } = exchange;
+fn replay(home: &TestHome, entry: &TranscriptEntry) -> (i32, Value) {
+    let TranscriptEntry { command, request, key, body, .. } = entry;
     if !command.is_empty() {
         let output = home.run(command.split(' ')).0;
         let values = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
@@ -108,16 +108,16 @@ fn replays_transcript_with_compatible_responses() {
         fs::copy(golden(name), home.path(name)).unwrap();
     }
     for line in fs::read_to_string(golden("transcript.jsonl")).unwrap().lines() {
-        let exchange: TranscriptEntry = serde_json::from_str(line).unwrap();
+        let entry: TranscriptEntry = serde_json::from_str(line).unwrap();
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let (status, response) = replay(&home, &exchange);
-            if exchange.status.is_none_or(|golden| golden == status)
-                && is_compatible(&exchange.response, &response, exchange.stored)
+            let (status, response) = replay(&home, &entry);
+            if entry.status.is_none_or(|golden| golden == status)
+                && is_compatible(&entry.response, &response, entry.stored)
             {
                 break;
             }
-            let may_retry = exchange.request.starts_with("GET") && Instant::now() < deadline;
+            let may_retry = entry.request.starts_with("GET") && Instant::now() < deadline;
             assert!(may_retry, "expected {line}\nfound {status} {response}");
         }
     }

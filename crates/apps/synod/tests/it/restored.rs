@@ -138,10 +138,10 @@ fn shared_ca_works_without_restart() {
 #[test]
 fn ca_is_never_sent_without_tls() {
     let mut cluster = ProcessCluster::new(2);
-    let stray = with_certificates();
+    let tls_cluster = with_certificates();
     let authority = |cluster: &ProcessCluster, name| cluster.data_dir(name).join("authority.pem");
     cluster.stop("n1");
-    fs::copy(authority(&stray, "n1"), authority(&cluster, "n1")).expect("copy CA");
+    fs::copy(authority(&tls_cluster, "n1"), authority(&cluster, "n1")).expect("copy CA");
     cluster.start("n1", &[]);
     cluster.wait_until_ready("n1");
     cluster.synod("n1", &["member", "share-authority", "n2"]).expect_stderr("not made with --init");
@@ -163,10 +163,10 @@ fn failed_first_start_can_reuse_token() {
     // This start fails after the member has joined.
     let store = cluster.data_dir("n2").join("store");
     fs::create_dir_all(&store).expect("a directory");
-    let held = LockFile::acquire(&store.join("lock")).expect("acquire lock");
+    let store_lock = LockFile::acquire(&store.join("lock")).expect("acquire lock");
     cluster.fail_to_start("n2", &join).expect_stderr("SYN-0003");
     assert_eq!(member_names(&cluster, "n1"), ["", "n1"]);
-    drop(held);
+    drop(store_lock);
     cluster.start("n2", &join);
     cluster.wait_until_ready("n2");
     assert_eq!(member_names(&cluster, "n1"), ["n1", "n2"]);

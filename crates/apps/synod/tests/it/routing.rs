@@ -100,11 +100,11 @@ fn registry_lists_ready_instances() {
     let (status, _) =
         get(u16::try_from(port).expect("a port"), "x", "/healthz").expect("read response");
     assert_eq!(status, 200);
-    let reached = rows[0]["reached_at"].as_object().expect("an address for each port");
-    assert_eq!(reached.keys().collect::<Vec<_>>(), ["admin", "http"]);
+    let addresses = rows[0]["reached_at"].as_object().expect("an address for each port");
+    assert_eq!(addresses.keys().collect::<Vec<_>>(), ["admin", "http"]);
     for list in ["services", "ps"] {
         let listing = home.run([list]).stdout();
-        for (port, url) in reached {
+        for (port, url) in addresses {
             let address = format!("{port}={}", url.as_str().expect("text"));
             assert!(listing.contains(&address), "{address}: {listing}");
         }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::home::{CliOutput, TestHome};
 
 /// An idempotent service that rejects payments over 100.
-const BANK: &str = r#"
+const BANK_SCRIPT: &str = r#"
 import http.server, json, os, threading
 
 done, one_at_a_time = {}, threading.Lock()
@@ -56,7 +56,7 @@ steps = [
 steps = [{ name = "boss", approval = "Refund it?" }]
 "#;
 
-const PAYMENT: &str = r#"
+const PAYMENT_APP: &str = r#"
 app = "shop"
 
 [service.payment]
@@ -70,13 +70,13 @@ steps = [{ name = "pay", call = "payment:/charges", undo = "payment:/refunds" }]
 
 fn shop() -> TestHome {
     let home = TestHome::new();
-    fs::write(home.path("bank.py"), BANK).expect("a script");
+    fs::write(home.path("bank.py"), BANK_SCRIPT).expect("a script");
     home.up(&home.manifest("app.toml", APP));
     home
 }
 
 /// Calls the docs' example service with each possible ordering of a step and its undo.
-const ANY_ORDER: &str = r#"
+const ANY_ORDER_SCRIPT: &str = r#"
 import json, os, sqlite3, urllib.request
 
 def post(path, saga):
@@ -103,8 +103,8 @@ fn documented_service_handles_any_order() {
     let (program, _) = program.split_once("```").expect("end of code block");
     let home = TestHome::new();
     fs::write(home.path("payment.py"), program).expect("a script");
-    fs::write(home.path("any_order.py"), ANY_ORDER).expect("a script");
-    home.up(&home.manifest("app.toml", PAYMENT));
+    fs::write(home.path("any_order.py"), ANY_ORDER_SCRIPT).expect("a script");
+    home.up(&home.manifest("app.toml", PAYMENT_APP));
     let order = r#"{"account":"ann","cents":100001}"#;
     let refused = run_json(&home, &["saga", "start", "checkout", "--input", order], 1);
     assert_eq!(refused["steps"][0]["state"], "refused");
@@ -146,8 +146,9 @@ fn starts_shows_and_undoes_saga() {
 #[test]
 fn approves_while_app_is_down() {
     let home = shop();
-    let waits = run_json(&home, &["saga", "start", "refund", "--key", "1", "--wait", "0s"], 5);
-    assert_eq!(waits["state"], "running");
+    let waiting_saga =
+        run_json(&home, &["saga", "start", "refund", "--key", "1", "--wait", "0s"], 5);
+    assert_eq!(waiting_saga["state"], "running");
     home.run(["saga", "undo", "refund.2"]).expect_code(3);
     home.run(["down", "shop"]).expect_code(0);
     home.run(["saga", "--app", "shop", "approve", "refund.1", "--answer", r#""yes""#])
@@ -166,11 +167,11 @@ fn reports_non_idempotent_steps() {
         let mut test = home.command(["test", &manifest, "--saga", saga]);
         CliOutput(test.env("TMPDIR", home.path("")).output().unwrap())
     };
-    let safe = test(BANK, r#"checkout={"total":9}"#);
+    let safe = test(BANK_SCRIPT, r#"checkout={"total":9}"#);
     safe.expect_code(0);
     assert!(safe.stdout().contains("each step took effect once"), "{}", safe.stdout());
     assert!(safe.stdout().contains("reserve and pay contain no id"), "{}", safe.stdout());
-    let refused = test(BANK, r#"checkout={"total":900}"#);
+    let refused = test(BANK_SCRIPT, r#"checkout={"total":900}"#);
     refused.expect_code(1);
     assert!(
         refused.stdout().contains("pay cannot be tested: answered 402"),
@@ -178,13 +179,13 @@ fn reports_non_idempotent_steps() {
         refused.stdout()
     );
 
-    let careless = BANK.replace(
+    let non_idempotent_script = BANK_SCRIPT.replace(
         "{\"state\": done.get((saga, step))}",
         "{\"box\": int.from_bytes(os.urandom(3), 'big')}",
     );
-    let harmful = test(&careless, r#"checkout={"total":9}"#);
-    harmful.expect_code(1);
-    assert!(harmful.stdout().contains("reserve was done twice: `box` was"), "{}", harmful.stdout());
+    let output = test(&non_idempotent_script, r#"checkout={"total":9}"#);
+    output.expect_code(1);
+    assert!(output.stdout().contains("reserve was done twice: `box` was"), "{}", output.stdout());
     home.run(["test", &manifest, "--saga", "checkot"]).expect_code(3);
 }
 
@@ -204,17 +205,17 @@ saga.send = { deadline = "1s", steps = [{ name = "ship", call = "post:/", pivot 
 
 #[test]
 fn numbers_keep_all_their_digits() {
-    const LONG: &str = "123456789012345678901234";
+    const LONG_NUMBER: &str = "123456789012345678901234";
     let home = shop();
     let start = ["saga", "start", "refund", "--key", "1", "--input", "0.1234567890123456789012"];
     home.run(start.iter().chain(&["--wait", "0s"])).expect_code(5);
     // Approval is rejected until the step has started.
-    let approve = ["saga", "approve", "refund.1", "--answer", LONG, "--output", "json"];
+    let approve = ["saga", "approve", "refund.1", "--answer", LONG_NUMBER, "--output", "json"];
     let approved = (0..100).map(|_| home.run(approve).stdout()).find(|out| !out.is_empty());
-    assert!(approved.expect("approval succeeds").contains(LONG));
+    assert!(approved.expect("approval succeeds").contains(LONG_NUMBER));
     for args in [&start[..], &["saga", "show", "refund.1"], &["saga", "ls", "--output", "json"]] {
         let out = home.run(args).stdout();
-        assert!(out.contains(LONG) && out.contains(start[6]), "{args:?}: {out}");
+        assert!(out.contains(LONG_NUMBER) && out.contains(start[6]), "{args:?}: {out}");
     }
 }
 
@@ -222,7 +223,7 @@ fn numbers_keep_all_their_digits() {
 fn why_reports_stuck_saga_with_healthy_services() {
     let steps = r#"{ name = "ship", call = "bank:/do", pivot = true }, { name = "pay", call = "bank:/do" }"#;
     let home = TestHome::new();
-    fs::write(home.path("bank.py"), BANK).expect("a script");
+    fs::write(home.path("bank.py"), BANK_SCRIPT).expect("a script");
     home.up(&home.manifest("app.toml", &format!("{APP}[saga.late]\nsteps = [{steps}]\n")));
     assert_eq!(run_json(&home, &["why"], 0), json!([]));
     let start = ["saga", "start", "late", "--key", "1", "--input", r#"{"total":900}"#];

@@ -54,7 +54,7 @@ async fn count_keys(cluster: &ProcessCluster, name: &str) -> usize {
 }
 
 /// n1 and n2 run, and have acknowledged 20 keys. The stopped n3 lacks them, and so does `old`, a copy of n2.
-async fn fleet_with_an_old_copy() -> ProcessCluster {
+async fn cluster_with_stale_copy() -> ProcessCluster {
     let mut cluster = ProcessCluster::new(3);
     cluster.converge();
     cluster.stop("n2");
@@ -77,21 +77,22 @@ fn replace_member(cluster: &mut ProcessCluster, name: &str) {
 
 /// Writes until `name` has saved peer progress (the `notes` file) that covers all earlier writes.
 async fn write_until_progress_saved(cluster: &ProcessCluster, name: &str) {
-    let notes = cluster.data_dir(name).join("store/notes");
+    let progress_file = cluster.data_dir(name).join("store/notes");
     // Progress is saved periodically, so only the second change from now is certain to be newer.
     for _ in 0..2 {
-        let before = fs::read(&notes).ok();
+        let before = fs::read(&progress_file).ok();
         FailoverClient::new(&[cluster.client_url(name)]).put("other", "value").await;
         // If the file is missing, continue, so that the test fails on the lost data instead.
-        let has_changed = || (before.is_none() || fs::read(&notes).ok() != before).then_some(());
+        let has_changed =
+            || (before.is_none() || fs::read(&progress_file).ok() != before).then_some(());
         cluster.eventually(name, "peer progress is saved", has_changed);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_copy_waits_for_all_voters_and_is_rejected() {
-    let mut cluster = fleet_with_an_old_copy().await;
-    let (first, second) = (id(&cluster, "n1"), id(&cluster, "n2"));
+    let mut cluster = cluster_with_stale_copy().await;
+    let (n1_id, n2_id) = (id(&cluster, "n1"), id(&cluster, "n2"));
     write_until_progress_saved(&cluster, "n1").await;
     cluster.kill("n1");
     cluster.kill("n2");
@@ -99,15 +100,15 @@ async fn stale_copy_waits_for_all_voters_and_is_rejected() {
     cluster.start("n2", &[]);
     cluster.start("n3", &[]);
     // By the second warning n3 has reported, and the two would otherwise have elected a leader.
-    cluster.wait_for_log("n2", &format!("{WAITING_CODE} waits_for=\"{first}\""));
+    cluster.wait_for_log("n2", &format!("{WAITING_CODE} waits_for=\"{n1_id}\""));
     for name in ["n2", "n3"] {
         assert!(cluster.status(name).expect("the member responds")["leader"].is_null(), "{name}");
     }
     wait_for_finding(&cluster, "n3", ["copies", "warning", "until it has been in contact with n1"]);
     cluster.start("n1", &[]);
     cluster
-        .wait_for_log("n2", &format!("the store has stopped: member {second} {ROLLBACK_MESSAGE}"));
-    cluster.wait_for_log("n1", &format!("member {second} {ROLLBACK_MESSAGE}"));
+        .wait_for_log("n2", &format!("the store has stopped: member {n2_id} {ROLLBACK_MESSAGE}"));
+    cluster.wait_for_log("n1", &format!("member {n2_id} {ROLLBACK_MESSAGE}"));
     cluster.kill("n2");
     cluster.fail_to_start("n2", &["--moved"]).expect_stderr("was lost or replaced");
     let doctor = cluster.synod("n1", &["doctor", cluster.data_dir("n2").to_str().expect("text")]);
@@ -124,15 +125,15 @@ async fn stale_copy_waits_for_all_voters_and_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_image_is_rejected_by_relayed_progress() {
-    let mut cluster = fleet_with_an_old_copy().await;
+    let mut cluster = cluster_with_stale_copy().await;
     cluster.stop("n2");
-    let notes = cluster.data_dir("n3").join("store/notes");
-    let before = fs::read(&notes).ok();
+    let progress_file = cluster.data_dir("n3").join("store/notes");
+    let before = fs::read(&progress_file).ok();
     cluster.start("n3", &[]);
     assert_eq!(count_keys(&cluster, "n3").await, 20);
     cluster.stop("n3");
     cluster.stop("n1");
-    assert_ne!(fs::read(&notes).ok(), before);
+    assert_ne!(fs::read(&progress_file).ok(), before);
     restore_dir(&cluster, "n2", &cluster.path("old"));
     keep_fingerprint(&cluster, "n2");
     cluster.start("n3", &[]);
@@ -144,7 +145,7 @@ async fn stale_image_is_rejected_by_relayed_progress() {
 /// The last second of peer progress can be lost in a crash. Here all of it is.
 #[tokio::test(flavor = "multi_thread")]
 async fn undetected_stale_copy_elects_only_up_to_date_member() {
-    let mut cluster = fleet_with_an_old_copy().await;
+    let mut cluster = cluster_with_stale_copy().await;
     cluster.kill("n1");
     cluster.kill("n2");
     fs::remove_file(cluster.data_dir("n1").join("store/notes")).unwrap_or_default();
@@ -233,7 +234,7 @@ async fn rejects_copy_from_before_others_joined() {
 /// The copy and its original both elect themselves in the same term.
 #[tokio::test(flavor = "multi_thread")]
 async fn learner_rejects_only_stale_copy_of_sole_voter() {
-    for is_old in [false, true] {
+    for is_stale in [false, true] {
         let mut cluster = ProcessCluster::new(1);
         cluster
             .synod("n1", &["member", "add", "--learner", &cluster.peer_url("n2")])
@@ -247,14 +248,14 @@ async fn learner_rejects_only_stale_copy_of_sole_voter() {
         for name in ["n2", "n1"] {
             cluster.stop(name);
         }
-        restore_dir(&cluster, "n1", &cluster.path(if is_old { "old" } else { "n1-before" }));
+        restore_dir(&cluster, "n1", &cluster.path(if is_stale { "old" } else { "n1-before" }));
         cluster.start("n1", &[]);
         write(&cluster, "n1", 20).await;
         cluster.kill("n1");
         for name in ["n1", "n2"] {
             cluster.start(name, &[]);
         }
-        if is_old {
+        if is_stale {
             cluster.wait_for_log("n1", ROLLBACK_MESSAGE);
             continue;
         }
@@ -270,7 +271,7 @@ async fn detects_swapped_directories() {
     let mut cluster = ProcessCluster::new(3);
     write(&cluster, "n1", 5).await;
     cluster.converge();
-    for is_exchanged in [true, false] {
+    for is_swapped in [true, false] {
         for name in ["n2", "n3"] {
             cluster.stop(name);
         }
@@ -280,7 +281,7 @@ async fn detects_swapped_directories() {
         for name in ["n2", "n3"] {
             cluster.start(name, &[]);
         }
-        if is_exchanged {
+        if is_swapped {
             cluster
                 .wait_for_log("n2", "the address of member n2. If the directories were exchanged");
         }
@@ -371,7 +372,7 @@ async fn moved_directory_does_not_wait_for_removed_voter() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_cloned_member() {
     let mut cluster = ProcessCluster::new(5);
-    let second = id(&cluster, "n2");
+    let n2_id = id(&cluster, "n2");
     for name in ["n3", "n4", "n5", "n2"] {
         cluster.stop(name);
     }
@@ -379,11 +380,11 @@ async fn rejects_cloned_member() {
     cluster.start("n6", &[]);
     cluster.wait_for_log("n6", "connected to the peer");
     cluster.start("n2", &[]);
-    cluster.wait_for_log("n6", &format!("the store has stopped: member {second} runs twice"));
-    cluster.wait_for_log("n1", &format!("member {second} runs twice"));
+    cluster.wait_for_log("n6", &format!("the store has stopped: member {n2_id} runs twice"));
+    cluster.wait_for_log("n1", &format!("member {n2_id} runs twice"));
     assert_eq!(
         cluster.status("n1").expect("the member responds")["twice"],
-        serde_json::json!([second])
+        serde_json::json!([n2_id])
     );
     let doctor = cluster.synod("n1", &["doctor"]).stdout();
     assert!(doctor.contains("is running twice"), "{doctor}");

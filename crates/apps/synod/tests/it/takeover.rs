@@ -45,7 +45,7 @@ fn write_app(home: &TestHome, mark: &str) -> PathBuf {
 }
 
 /// Returns the released binary, or reports the test as skipped.
-fn released() -> Option<PathBuf> {
+fn released_binary() -> Option<PathBuf> {
     let program = env::var_os("SYNOD_RELEASED").map(PathBuf::from);
     if program.is_none() {
         skipped("no release to take over from; see `cargo xtask takeover`");
@@ -54,9 +54,9 @@ fn released() -> Option<PathBuf> {
 }
 
 /// Runs the released binary in the test's environment.
-fn run_old(home: &TestHome, released: &Path, args: &[&str]) -> CliOutput {
+fn run_old(home: &TestHome, released_path: &Path, args: &[&str]) -> CliOutput {
     let template = home.command(args);
-    let mut command = Command::new(released);
+    let mut command = Command::new(released_path);
     command.args(args).stdin(std::process::Stdio::null());
     command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.current_dir(template.get_current_dir().expect("working directory is set"));
@@ -78,13 +78,13 @@ fn instances(home: &TestHome) -> Vec<Value> {
 
 #[test]
 fn takes_over_running_app() {
-    let Some(released) = released() else { return };
+    let Some(released_path) = released_binary() else { return };
     let home = TestHome::new();
     let manifest = write_app(&home, "one");
     let manifest = manifest.to_str().expect("text");
-    run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
+    run_old(&home, &released_path, &["up", manifest, "--detach"]).expect_code(0);
     write_app(&home, "two");
-    run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
+    run_old(&home, &released_path, &["up", manifest, "--detach"]).expect_code(0);
     home.wait_for("api", "the old instances to go", |rows| rows.len() == 2);
     // New CLI, old daemon.
     let before = instances(&home);
@@ -105,11 +105,11 @@ fn takes_over_running_app() {
     assert!(home.run(["logs", "seed"]).stdout().contains("seeded"));
 
     // Old CLI, new daemon.
-    let ps = run_old(&home, &released, &["ps", "--output", "json"]);
+    let ps = run_old(&home, &released_path, &["ps", "--output", "json"]);
     ps.expect_code(0);
     let ps: Value = serde_json::from_slice(&ps.0.stdout).expect("JSON");
     assert_eq!(ps["instances"].as_array().map(Vec::len), Some(5), "{ps:#}");
-    run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
+    run_old(&home, &released_path, &["up", manifest, "--detach"]).expect_code(0);
     assert_eq!(instances(&home), before);
 
     home.run(["restart", "worker"]).expect_code(0);
@@ -122,7 +122,7 @@ fn takes_over_running_app() {
 
 #[test]
 fn finishes_update_started_by_old_release() {
-    let Some(released) = released() else { return };
+    let Some(released_path) = released_binary() else { return };
     let home = TestHome::new();
     let text = |delay: u32| {
         format!(
@@ -132,11 +132,11 @@ fn finishes_update_started_by_old_release() {
     };
     let manifest = home.manifest("slow.toml", &text(0));
     let manifest = manifest.to_str().expect("text");
-    run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
+    run_old(&home, &released_path, &["up", manifest, "--detach"]).expect_code(0);
     let (id, _) = home.instance("api");
     home.manifest("slow.toml", &text(3000));
     // Return before the new instance is ready.
-    run_old(&home, &released, &["up", manifest, "--detach", "--wait", "1ms"]);
+    run_old(&home, &released_path, &["up", manifest, "--detach", "--wait", "1ms"]);
     home.wait_for("api", "the new instance", |rows| {
         rows.iter().any(|row| row["id"] != id.as_str())
     });
@@ -149,11 +149,11 @@ fn finishes_update_started_by_old_release() {
 
 #[test]
 fn upgrades_local_members_one_by_one() {
-    let Some(released) = released() else { return };
+    let Some(released_path) = released_binary() else { return };
     let home = TestHome::new();
     let manifest = write_app(&home, "one");
     let manifest = manifest.to_str().expect("text");
-    run_old(&home, &released, &["up", manifest, "--detach", "--members", "3"]).expect_code(0);
+    run_old(&home, &released_path, &["up", manifest, "--detach", "--members", "3"]).expect_code(0);
     let before = instances(&home);
     home.run(["daemon", "restart"]).expect_code(0);
     assert_eq!(instances(&home), before, "same processes, same ports, nothing restarted");
@@ -188,8 +188,9 @@ fn upgrades_local_members_one_by_one() {
 #[test]
 fn opens_first_release_data_dir() {
     let home = TestHome::new();
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released/data");
-    copy_golden(&released, &home.data_dir());
+    let released_path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released/data");
+    copy_golden(&released_path, &home.data_dir());
     home.run(["daemon", "start"]).expect_code(0);
     let ps = home.ps();
     let state = |service: &str| {
@@ -219,12 +220,12 @@ async fn append(cluster: &ProcessCluster, name: &str) -> Result<(), Error> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_can_be_used_once_the_last_member_is_upgraded() {
-    let Some(released) = released() else { return };
+    let Some(released_path) = released_binary() else { return };
     let mut cluster = ProcessCluster::empty();
     let initial_cluster = cluster.initial_cluster(3);
     let initial_cluster = ["--initial-cluster", &initial_cluster];
-    cluster.start_with_binary(&released, "n1", &initial_cluster);
-    cluster.start_with_binary(&released, "n2", &initial_cluster);
+    cluster.start_with_binary(&released_path, "n1", &initial_cluster);
+    cluster.start_with_binary(&released_path, "n2", &initial_cluster);
     cluster.start("n3", &initial_cluster);
     cluster.names().iter().for_each(|name| cluster.wait_until_ready(name));
     let load = WriteLoad::start(&cluster);

@@ -49,9 +49,9 @@ async fn member_without_quorum_lists_missing_peers() {
 
     // Both requests arrive before there is a quorum, and are served once there is one.
     let url = Endpoint::from_shared(cluster.client_url("n1")).expect("a URL");
-    let mut early = KvClient::new(url.connect().await.expect("connect to member"));
+    let mut early_client = KvClient::new(url.connect().await.expect("connect to member"));
     let put = PutRequest { key: b"key".to_vec().into(), ..PutRequest::default() };
-    let put = tokio::spawn(async move { early.put(put).await.map(drop) });
+    let put = tokio::spawn(async move { early_client.put(put).await.map(drop) });
     let address = format!("{}:2379", cluster.address("n1"));
     // Only the front rejects the missing body, so a 415 proves that the request reached it. Retry
     // on 503: on a busy machine, the quorum can take longer than a request waits.

@@ -10,7 +10,7 @@ const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
 /// A service that lacks a file, one that depends on it, and one that fails requests in several
 /// ways.
-const SHOP: &str = r#"
+const SHOP_APP: &str = r#"
 app = "shop"
 
 [service.api]
@@ -56,7 +56,7 @@ fn why(home: &TestHome, args: &[&str]) -> Vec<Value> {
 #[test]
 fn diagnoses_services_urls_and_traces() {
     let home = TestHome::new();
-    let manifest = home.manifest("app.toml", SHOP);
+    let manifest = home.manifest("app.toml", SHOP_APP);
     home.run(["up", &manifest.display().to_string(), "--detach"]).expect_code(1);
 
     let missing = "shop/api fails: the file config.yaml is missing";
@@ -106,7 +106,7 @@ fn diagnoses_services_urls_and_traces() {
 }
 
 /// Two services without an SDK. `web` forwards requests to `stock`.
-const PAIR: &str = r#"
+const PAIR_APP: &str = r#"
 app = "pair"
 
 [service.stock]
@@ -120,7 +120,7 @@ ports.http = "auto"
 health.ready = "http:/"
 "#;
 
-const SERVE: &str = r#"
+const SERVE_SCRIPT: &str = r#"
 import http.server, json, os, sys, time, urllib.request
 call = urllib.request.build_opener(urllib.request.ProxyHandler({})).open
 class Site(http.server.BaseHTTPRequestHandler):
@@ -154,10 +154,10 @@ class Site(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Site).serve_forever()
 "#;
 
-fn pair() -> TestHome {
+fn start_pair_app() -> TestHome {
     let home = TestHome::new();
-    std::fs::write(home.path("serve.py"), SERVE).expect("written");
-    home.up(&home.manifest("app.toml", PAIR));
+    std::fs::write(home.path("serve.py"), SERVE_SCRIPT).expect("written");
+    home.up(&home.manifest("app.toml", PAIR_APP));
     home
 }
 
@@ -176,7 +176,7 @@ fn wait_for_cause(home: &TestHome, target: &str, needle: &str) -> Value {
 
 #[test]
 fn reports_ready_service_that_fails_requests() {
-    let home = pair();
+    let home = start_pair_app();
     assert_eq!(home.get("stock.pair.localhost", "/boom").0, 500);
     let cause = wait_for_cause(&home, "stock", "has failed 1 of 1 requests");
     let error = "IndexError: list index out of range";
@@ -189,7 +189,7 @@ fn reports_ready_service_that_fails_requests() {
 
 #[test]
 fn reports_recent_crash() {
-    let home = pair();
+    let home = start_pair_app();
     let (before, _) = home.instance("stock");
     assert!(home.get("stock.pair.localhost", "/crash").0 >= 500);
     home.wait_for("stock", "another instance", |rows| {
@@ -204,7 +204,7 @@ fn reports_recent_crash() {
 
 #[test]
 fn follows_url_to_called_service() {
-    let home = pair();
+    let home = start_pair_app();
     let url = format!("http://web.pair.localhost:{}/boom", home.gateway_port());
     wait_for_cause(&home, &url, "gets 500: it failed in pair/stock: IndexError");
     home.run(["stop", "stock"]).expect_code(0);
@@ -213,7 +213,7 @@ fn follows_url_to_called_service() {
 
 #[test]
 fn reports_error_logged_only_by_sdk() {
-    let home = pair();
+    let home = start_pair_app();
     let url = format!("http://stock.pair.localhost:{}/logged", home.gateway_port());
     wait_for_cause(&home, &url, "gets 500: the file prices.csv is missing");
     wait_for_cause(&home, "stock", "is running with errors: the file prices.csv is missing");

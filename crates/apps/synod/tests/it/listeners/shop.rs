@@ -12,7 +12,7 @@ use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
 /// An idempotent subscriber: it stores each subject's position with its data, and skips
 /// redeliveries.
-const LISTENER: &str = r#"
+const SUBSCRIBER_SCRIPT: &str = r#"
 import http.server, os, threading
 
 file, known, one_at_a_time = os.environ["SYNOD_DATA"] + "/seen", {}, threading.Lock()
@@ -43,7 +43,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Listener
 
 /// Returns the manifest section for a read model of orders. The program's argument only identifies
 /// the process.
-fn listener(name: &str) -> String {
+fn subscriber_manifest(name: &str) -> String {
     format!(
         "[service.{name}]\nrun = \"python3 listener.py {name}\"\nports.http = \"auto\"\ndata = \"{name}\"\n\
          restart.backoff = \"10ms..100ms\"\n\
@@ -55,27 +55,27 @@ fn listener(name: &str) -> String {
 /// A shop whose services listen to orders.
 pub(super) struct OrderShop {
     pub(super) home: TestHome,
-    listeners: &'static [&'static str],
+    subscribers: &'static [&'static str],
     /// The ids of acknowledged orders, by subject, in publish order.
-    placed: BTreeMap<String, Vec<String>>,
-    pub(super) count: usize,
+    placed_orders: BTreeMap<String, Vec<String>>,
+    pub(super) order_count: usize,
 }
 
 impl OrderShop {
-    pub(super) fn new(listeners: &'static [&'static str], options: &[&str]) -> Self {
+    pub(super) fn new(subscribers: &'static [&'static str], options: &[&str]) -> Self {
         let home = TestHome::new();
-        fs::write(home.path("listener.py"), LISTENER).expect("a script");
-        let services: String = listeners.iter().map(|name| listener(name)).collect();
+        fs::write(home.path("listener.py"), SUBSCRIBER_SCRIPT).expect("a script");
+        let services: String = subscribers.iter().map(|name| subscriber_manifest(name)).collect();
         let manifest = home.manifest("app.toml", &format!("app = \"shop\"\n{services}"));
         let manifest = manifest.to_str().expect("text");
         home.run([&["up", manifest, "--detach"], options].concat()).expect_code(0);
-        Self { home, listeners, placed: BTreeMap::new(), count: 0 }
+        Self { home, subscribers, placed_orders: BTreeMap::new(), order_count: 0 }
     }
 
     /// Publishes an order, retrying until it is acknowledged.
     pub(super) fn place_order(&mut self) {
-        let (id, subject) = (self.count.to_string(), (self.count % 3).to_string());
-        self.count += 1;
+        let (id, subject) = (self.order_count.to_string(), (self.order_count % 3).to_string());
+        self.order_count += 1;
         let event = format!(
             r#"{{"specversion":"1.0","id":"{id}","source":"/shop","type":"order.placed","subject":"{subject}"}}"#
         );
@@ -83,7 +83,7 @@ impl OrderShop {
         while self.request("POST", "/events", &event).is_none() {
             assert!(Instant::now() < deadline, "timed out placing order {id}");
         }
-        self.placed.entry(subject).or_default().push(id);
+        self.placed_orders.entry(subject).or_default().push(id);
     }
 
     /// Calls the app's events API. Returns `None` on a connection error or a server error.
@@ -111,7 +111,7 @@ impl OrderShop {
     /// Waits until every listener has every order. Asserts that each order was applied once and in
     /// order, and is stored once.
     pub(super) fn check(&self) {
-        self.listeners.iter().for_each(|name| self.check_directory(name));
+        self.subscribers.iter().for_each(|name| self.check_directory(name));
         let deadline = Instant::now() + WAIT_TIMEOUT;
         // Positions have no gaps, so the last position is the number of events.
         let end = loop {
@@ -121,7 +121,7 @@ impl OrderShop {
                 None => assert!(Instant::now() < deadline, "timed out reading the last position"),
             }
         };
-        assert_eq!(end["position"], self.count, "each order is there once: {end}");
+        assert_eq!(end["position"], self.order_count, "each order is there once: {end}");
     }
 
     /// Rebuilds a listener's read model, and asserts that it has the same orders.
@@ -136,13 +136,13 @@ impl OrderShop {
         loop {
             let seen = fs::read_to_string(&file).unwrap_or_default();
             let received = seen.lines().count();
-            if received >= self.count {
-                return assert_eq!(by_subject(&seen), self.placed, "orders in {directory}");
+            if received >= self.order_count {
+                return assert_eq!(by_subject(&seen), self.placed_orders, "orders in {directory}");
             }
             assert!(
                 Instant::now() < deadline,
                 "{directory} has {received} of {} orders",
-                self.count
+                self.order_count
             );
         }
     }

@@ -16,15 +16,16 @@ async fn sorted_key_values(api: &mut KvLeaseClient) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 /// Asserts that a migration fails with `code` and `message`, and changes neither cluster.
 async fn expect_rejected(
-    old: &ProcessCluster,
-    new: &ProcessCluster,
+    old_cluster: &ProcessCluster,
+    new_cluster: &ProcessCluster,
     extra_args: &[&str],
     code: i32,
     message: &str,
 ) {
-    let (mut source, mut target) = (KvLeaseClient::connect(old), KvLeaseClient::connect(new));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(old_cluster), KvLeaseClient::connect(new_cluster));
     let before = (sorted_key_values(&mut source).await, sorted_key_values(&mut target).await);
-    let mut migration = MigrateProcess::start(old, new, extra_args);
+    let mut migration = MigrateProcess::start(old_cluster, new_cluster, extra_args);
     migration.wait_for(message);
     assert_eq!(migration.wait_for_exit(), Some(code), "{message}");
     assert_eq!(
@@ -56,47 +57,48 @@ async fn rejects_same_cluster_at_any_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_migration_keeps_target_data() {
-    let (old, new) =
+    let (old_cluster, new_cluster) =
         (ProcessCluster::new(1), ProcessCluster::with_args(1, &["--feature-level", "1"]));
-    KvLeaseClient::connect(&old).put("theirs".into(), 0).await;
-    KvLeaseClient::connect(&new).put("own".into(), 0).await;
-    expect_rejected(&old, &new, &["--replace"], 2, "its keys are unchanged").await;
+    KvLeaseClient::connect(&old_cluster).put("theirs".into(), 0).await;
+    KvLeaseClient::connect(&new_cluster).put("own".into(), 0).await;
+    expect_rejected(&old_cluster, &new_cluster, &["--replace"], 2, "its keys are unchanged").await;
     // Source and target are swapped by mistake, while the new cluster is still empty.
     let empty = ProcessCluster::new(1);
-    expect_rejected(&empty, &old, &["--replace"], 4, "has no keys in this range").await;
+    expect_rejected(&empty, &old_cluster, &["--replace"], 4, "has no keys in this range").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_target_size_limits() {
-    let (mut old, mut new) = (ProcessCluster::empty(), ProcessCluster::empty());
-    old.start_as_etcd("n1", &["n1"], &["--max-request-bytes", "10000000"]);
-    new.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", "5000000"]);
-    for cluster in [&old, &new] {
+    let (mut old_cluster, mut new_cluster) = (ProcessCluster::empty(), ProcessCluster::empty());
+    old_cluster.start_as_etcd("n1", &["n1"], &["--max-request-bytes", "10000000"]);
+    new_cluster.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", "5000000"]);
+    for cluster in [&old_cluster, &new_cluster] {
         cluster.wait_until_ready("n1");
     }
-    let mut source = KvLeaseClient::connect(&old);
-    KvLeaseClient::connect(&new).put("own".into(), 0).await;
+    let mut source = KvLeaseClient::connect(&old_cluster);
+    KvLeaseClient::connect(&new_cluster).put("own".into(), 0).await;
     let value = vec![b'x'; 3_000_000];
     let put = |key: &'static str| {
         let (key, value) = (key.as_bytes().to_vec().into(), value.clone().into());
         PutRequest { key, value, ..PutRequest::default() }
     };
     source.kv.put(put("long")).await.expect("written");
-    let mut migration = MigrateProcess::start(&old, &new, &["--replace"]);
+    let mut migration = MigrateProcess::start(&old_cluster, &new_cluster, &["--replace"]);
     let line = migration.wait_for("--max-request-bytes=");
     assert!(line.contains("\"long\" needs a request of 30000"), "{line}");
     assert_eq!(migration.wait_for_exit(), Some(1));
 
     source.kv.put(put("longer")).await.expect("written");
-    expect_rejected(&old, &new, &["--replace"], 4, "need 6000010 bytes").await;
+    expect_rejected(&old_cluster, &new_cluster, &["--replace"], 4, "need 6000010 bytes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keeps_foreign_writes_to_target() {
-    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
-    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
+async fn keeps_other_clients_writes_to_target() {
+    let (old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old_cluster), KvLeaseClient::connect(&new_cluster));
     source.put("before".into(), 0).await;
-    let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
+    let mut migration = MigrateProcess::start(&old_cluster, &new_cluster, &["--follow"]);
     migration.wait_for("is in sync");
     target.put("other".into(), 0).await;
     // Revoking a lease on the target forces a full copy, which finds the foreign key.
@@ -114,11 +116,12 @@ async fn keeps_foreign_writes_to_target() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_conflicting_writes() {
-    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
-    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
+    let (old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old_cluster), KvLeaseClient::connect(&new_cluster));
     source.put("shared".into(), 0).await;
     source.put("other".into(), 0).await;
-    let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
+    let mut migration = MigrateProcess::start(&old_cluster, &new_cluster, &["--follow"]);
     migration.wait_for("other clients must not write to");
     migration.wait_for("is in sync");
     target.write("shared", "theirs").await;
@@ -131,7 +134,8 @@ async fn reports_conflicting_writes() {
     assert_eq!(migration.wait_for_exit(), Some(4));
     assert_eq!(target.value("shared").await.as_deref(), Some("theirs"));
 
-    let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
+    let mut migration =
+        MigrateProcess::start(&old_cluster, &new_cluster, &["--follow", "--replace"]);
     migration.wait_for("is in sync");
     target.write("shared", "theirs again").await;
     source.write("shared", "last").await;
@@ -145,16 +149,18 @@ async fn reports_conflicting_writes() {
 /// After the cutover, a lease is renewed only on the target, so it expires on the source.
 #[tokio::test(flavor = "multi_thread")]
 async fn superseded_migration_stops_without_releasing_locks() {
-    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
-    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
+    let (old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old_cluster), KvLeaseClient::connect(&new_cluster));
     source.grant(0x77).await;
     source.put("lock/77".into(), 0x77).await;
-    let mut forgotten = MigrateProcess::start(&old, &new, &["--follow"]);
-    forgotten.wait_for("is in sync");
-    let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
+    let mut superseded = MigrateProcess::start(&old_cluster, &new_cluster, &["--follow"]);
+    superseded.wait_for("is in sync");
+    let mut migration =
+        MigrateProcess::start(&old_cluster, &new_cluster, &["--follow", "--replace"]);
     migration.wait_for("is in sync");
-    forgotten.wait_for("has taken over");
-    assert_eq!(forgotten.wait_for_exit(), Some(4));
+    superseded.wait_for("has taken over");
+    assert_eq!(superseded.wait_for_exit(), Some(4));
     migration.signal("-INT");
     migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
@@ -163,13 +169,15 @@ async fn superseded_migration_stops_without_releasing_locks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prefix_migration_keeps_locks_of_other_prefix() {
-    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
-    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
+    let (old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old_cluster), KvLeaseClient::connect(&new_cluster));
     source.grant(0x77).await;
     source.put("a/lock/77".into(), 0x77).await;
-    let mut other = MigrateProcess::start(&old, &new, &["--follow", "--prefix", "b/"]);
+    let mut other =
+        MigrateProcess::start(&old_cluster, &new_cluster, &["--follow", "--prefix", "b/"]);
     other.wait_for("is in sync");
-    let mut migration = MigrateProcess::start(&old, &new, &["--prefix", "a/"]);
+    let mut migration = MigrateProcess::start(&old_cluster, &new_cluster, &["--prefix", "a/"]);
     migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
     source.revoke(0x77).await;

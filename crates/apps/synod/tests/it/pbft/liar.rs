@@ -11,10 +11,10 @@ use crate::skipped::skipped;
 
 #[test]
 fn tolerates_and_identifies_byzantine_member() {
-    let Some(liar) = env::var_os("SYNOD_LIAR") else {
+    let Some(byzantine_binary) = env::var_os("SYNOD_LIAR") else {
         return skipped("SYNOD_LIAR is not set; see `cargo xtask liar`");
     };
-    let mut pbft = RosterCluster::start_with_primary(Path::new(&liar));
+    let mut pbft = RosterCluster::start_with_primary(Path::new(&byzantine_binary));
     pbft.run_ok("writer", "kv put price 42");
     pbft.cluster.eventually("all", "n1 is reported as a dissenter", || {
         let got = pbft.json("reader", "kv get price");
