@@ -36,7 +36,7 @@ pub enum CallError {
     Refused { status: StatusCode, reason: String },
     /// The peer failed or was unreachable. The request may have taken effect.
     #[error("{0}")]
-    Unknown(String),
+    OutcomeUnknown(String),
 }
 
 impl JsonClient {
@@ -63,10 +63,10 @@ impl JsonClient {
     /// # Errors
     /// Fails if `url` is not an `http://` URL.
     pub fn new(url: &str) -> io::Result<Self> {
-        let bad = || io::Error::other(format!("{url:?} is not the http:// URL of a peer"));
-        let uri: Uri = url.parse().map_err(|_| bad())?;
-        let http = uri.scheme_str() == Some("http");
-        let authority = uri.authority().filter(|_| http).ok_or_else(bad)?.to_string();
+        let invalid_url = || io::Error::other(format!("{url:?} is not the http:// URL of a peer"));
+        let uri: Uri = url.parse().map_err(|_| invalid_url())?;
+        let is_http = uri.scheme_str() == Some("http");
+        let authority = uri.authority().filter(|_| is_http).ok_or_else(invalid_url)?.to_string();
         Ok(Self {
             authority,
             base_path: uri.path().trim_end_matches('/').into(),
@@ -92,7 +92,7 @@ impl JsonClient {
         path: &str,
         body: impl Serialize,
     ) -> Result<T, CallError> {
-        let unknown = |error: &dyn std::fmt::Display| CallError::Unknown(error.to_string());
+        let unknown = |error: &dyn std::fmt::Display| CallError::OutcomeUnknown(error.to_string());
         let body = serde_json::to_vec(&body).map_err(|error| unknown(&error))?;
         let exchanged = timeout(CALL_TIMEOUT, self.exchange(method, path, body)).await;
         let (status, response) = exchanged
@@ -108,7 +108,7 @@ impl JsonClient {
         if status.is_client_error() {
             return Err(CallError::Refused { status, reason });
         }
-        Err(CallError::Unknown(reason))
+        Err(CallError::OutcomeUnknown(reason))
     }
 
     /// Sends one request over a new connection.

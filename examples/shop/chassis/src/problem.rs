@@ -25,7 +25,7 @@ impl From<CallError> for ProblemResponse {
     fn from(error: CallError) -> Self {
         let status = match error {
             CallError::Refused { status, .. } => status,
-            CallError::Unknown(_) => StatusCode::BAD_GATEWAY,
+            CallError::OutcomeUnknown(_) => StatusCode::BAD_GATEWAY,
         };
         Self::new(status, error.to_string())
     }

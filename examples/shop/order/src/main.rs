@@ -35,7 +35,7 @@ async fn run() -> io::Result<()> {
     let shop = ShopState {
         url: std::env::var("SHOP_URL").unwrap_or_default(),
         checkout: CheckoutClient(JsonClient::synod()?),
-        list: JsonClient::from_env("LIST_URL")?,
+        order_list: JsonClient::from_env("LIST_URL")?,
         stock: JsonClient::from_env("STOCK_URL")?,
     };
     let version = std::env::var("VERSION").unwrap_or_else(|_| "stable".into());
@@ -53,7 +53,7 @@ struct ShopState {
     url: String,
     checkout: CheckoutClient,
     /// The read model of all orders.
-    list: JsonClient,
+    order_list: JsonClient,
     stock: JsonClient,
 }
 
@@ -89,7 +89,7 @@ async fn place_order(
 }
 
 async fn latest_orders(State(shop): State<ShopState>) -> Result<Json<Value>, ProblemResponse> {
-    Ok(Json(shop.list.call(Method::GET, "/orders", Value::Null).await?))
+    Ok(Json(shop.order_list.call(Method::GET, "/orders", Value::Null).await?))
 }
 
 async fn get_order(

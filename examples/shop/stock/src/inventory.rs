@@ -50,16 +50,16 @@ impl Inventory {
     ) -> Result<Option<StockEvent>, String> {
         match self.reservations.get(saga) {
             None => {}
-            Some(taken) if taken.is_empty() => {
+            Some(reserved_lines) if reserved_lines.is_empty() => {
                 return Err("the reservation was already undone".into());
             }
             Some(_) => return Ok(None),
         }
-        let mut wanted = BTreeMap::<_, u64>::new();
+        let mut requested = BTreeMap::<_, u64>::new();
         for ReservationLine { sku, quantity } in lines {
             let good = self.goods.get(sku);
             let good = good.ok_or_else(|| format!("there is no {sku:?} in this shop"))?;
-            let sum = wanted.entry(sku).or_default();
+            let sum = requested.entry(sku).or_default();
             *sum = sum.saturating_add(*quantity);
             match (good.quantity, &good.title) {
                 (left, _) if left >= *sum => {}
