@@ -84,7 +84,7 @@ fn run(args: &FuzzArgs) -> anyhow::Result<bool> {
                 generate_input(&(target.samples)(), target.name, seed, round.unwrap_or(0))
             }
         };
-        return Ok(report(target, seed, &bytes));
+        return Ok(run_and_report(target, seed, &bytes));
     }
     let time_per_target = Duration::from_secs(args.seconds) / u32::try_from(targets.len())?;
     println!(
@@ -116,7 +116,7 @@ fn fuzz_target(
         if try_input(target, &bytes).is_err() {
             watchdog.disarm();
             let bytes = shrink::shrink(target, bytes);
-            return report(target, seed, &bytes);
+            return run_and_report(target, seed, &bytes);
         }
         round += 1;
     }
@@ -127,7 +127,7 @@ fn fuzz_target(
 
 /// Runs one input and prints the result, with a command to reproduce a failure. Returns whether it
 /// passed.
-fn report(target: &FuzzTarget, seed: u64, bytes: &[u8]) -> bool {
+fn run_and_report(target: &FuzzTarget, seed: u64, bytes: &[u8]) -> bool {
     let Err(failure) = try_input(target, bytes) else {
         println!("{:<12} passed with these {} bytes", target.name, bytes.len());
         return true;

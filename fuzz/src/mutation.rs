@@ -42,9 +42,10 @@ fn mutate(bytes: &mut Vec<u8>, samples: &[Vec<u8>], rng: &mut Xoshiro256) {
             bytes.splice(offset.., other[from..].iter().copied());
         }
         5 | 6 => {
-            let edge = BOUNDARY_VALUES[random_index(BOUNDARY_VALUES.len(), rng)].to_le_bytes();
+            let boundary_value =
+                BOUNDARY_VALUES[random_index(BOUNDARY_VALUES.len(), rng)].to_le_bytes();
             let len = (bytes.len() - offset).min([1, 2, 4, 8][random_index(4, rng)]);
-            bytes[offset..offset + len].copy_from_slice(&edge[..len]);
+            bytes[offset..offset + len].copy_from_slice(&boundary_value[..len]);
         }
         7 if offset < bytes.len() => bytes[offset] ^= 1 << rng.below(8),
         _ if offset < bytes.len() => bytes[offset] = random_byte(rng),

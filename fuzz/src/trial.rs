@@ -34,8 +34,8 @@ pub(crate) fn try_input(target: &FuzzTarget, bytes: &[u8]) -> Result<(), String>
     if result.is_err() || panic_message.is_some() {
         return Err(panic_message.unwrap_or_else(|| "the target panicked".into()));
     }
-    let allowed = target.heap_base + target.heap_per_byte * bytes.len();
-    if allocated > allowed {
+    let heap_limit = target.heap_base + target.heap_per_byte * bytes.len();
+    if allocated > heap_limit {
         return Err(format!("allocated {allocated} bytes for {} bytes of input", bytes.len()));
     }
     Ok(())
@@ -46,7 +46,7 @@ pub(crate) fn try_input(target: &FuzzTarget, bytes: &[u8]) -> Result<(), String>
 pub(crate) struct FuzzWatchdog {
     seed: u64,
     round: Arc<Mutex<Option<FuzzRound>>>,
-    trail: Option<File>,
+    round_file: Option<File>,
 }
 
 struct FuzzRound {
@@ -56,7 +56,7 @@ struct FuzzRound {
 }
 
 impl FuzzWatchdog {
-    pub(crate) fn start(seed: u64, trail: Option<File>) -> Self {
+    pub(crate) fn start(seed: u64, round_file: Option<File>) -> Self {
         let round = Arc::new(Mutex::new(None));
         let watched = Arc::clone(&round);
         thread::spawn(move || {
@@ -72,14 +72,14 @@ impl FuzzWatchdog {
                 }
             }
         });
-        Self { seed, round, trail }
+        Self { seed, round, round_file }
     }
 
     /// Records that `target` is about to run round `number`.
     pub(crate) fn start_round(&self, target: &'static str, number: u64) {
-        if let Some(trail) = &self.trail {
+        if let Some(round_file) = &self.round_file {
             let args = format!("{target} --seed {} --round {number:<20}", self.seed);
-            trail.write_all_at(args.as_bytes(), 0).expect("write trail file");
+            round_file.write_all_at(args.as_bytes(), 0).expect("write trail file");
         }
         self.set(Some(FuzzRound { target, number, started_at: Instant::now() }));
     }

@@ -34,13 +34,14 @@ const JSON_PATHS: [(&str, &str); 8] = [
     ("/v3/maintenance/alarm", "etcdserverpb.AlarmRequest"),
 ];
 
-static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+static DESCRIPTOR_POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(DESCRIPTORS).expect("the generated descriptors are valid")
 });
 
 /// The path and request type of each gRPC method.
 static METHODS: LazyLock<Vec<(String, MessageDescriptor)>> = LazyLock::new(|| {
-    let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+    let methods =
+        DESCRIPTOR_POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     let path = |service: &str, name: &str| format!("/{service}/{name}");
     methods
         .map(|method| (path(method.parent_service().full_name(), method.name()), method.input()))
@@ -74,7 +75,7 @@ pub(crate) const JSON: FuzzTarget = FuzzTarget {
     samples: || {
         let paths = (0_u8..).zip(JSON_PATHS);
         let samples = paths.flat_map(|(index, (_, kind))| {
-            let kind = POOL.get_message_by_name(kind).expect("the message type exists");
+            let kind = DESCRIPTOR_POOL.get_message_by_name(kind).expect("the message type exists");
             (0..4).map(move |variant| {
                 let json = serde_json::to_vec(&sample_message(&kind, variant, 3))
                     .expect("serialize sample");
@@ -149,12 +150,12 @@ fn grpc_call(path: &str, message: &[u8]) -> Vec<u8> {
         let len = u32::try_from(payload.len()).expect("short").to_be_bytes();
         [&len[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
     };
-    let literal = |name: u8, value: &str| {
+    let hpack_literal = |name: u8, value: &str| {
         let len = u8::try_from(value.len()).expect("short");
         [&[0x40 | name, len], value.as_bytes()].concat()
     };
-    let (path, kind) = (literal(4, path), literal(31, "application/grpc"));
-    let headers = [vec![0x83, 0x86], path, literal(1, "x"), kind].concat();
+    let (path, kind) = (hpack_literal(4, path), hpack_literal(31, "application/grpc"));
+    let headers = [vec![0x83, 0x86], path, hpack_literal(1, "x"), kind].concat();
     let len = u32::try_from(message.len()).expect("inputs are short").to_be_bytes();
     let body = [&[0], &len[..], message].concat();
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();

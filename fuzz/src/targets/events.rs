@@ -5,18 +5,21 @@ use synod_events::{CloudEvent, EventMessage};
 
 use crate::target::FuzzTarget;
 
-const JSON: &str = r#"{"specversion":"1.0","time":"2018-04-05T17:31:00.5+01:00","id":"1","source":"/a","type":"t","subject":"s","tags":"a,b","number":-5,"flag":true,"none":null,"data":{"a":[1,"\u20ac"]}}"#;
-const BYTES: &str =
+const JSON_EVENT: &str = r#"{"specversion":"1.0","time":"2018-04-05T17:31:00.5+01:00","id":"1","source":"/a","type":"t","subject":"s","tags":"a,b","number":-5,"flag":true,"none":null,"data":{"a":[1,"\u20ac"]}}"#;
+const JSON_EVENT_WITH_BASE64: &str =
     r#"{"specversion":"1.0","id":"1","source":"/a","type":"t","data_base64":"AP9/"}"#;
-const BINARY: &str = "content-type: text/plain; charset=utf-8\nce-specversion: 1.0\nce-id: \"a\\\"b\"\n\
+const BINARY_MODE_MESSAGE: &str = "content-type: text/plain; charset=utf-8\nce-specversion: 1.0\nce-id: \"a\\\"b\"\n\
                       ce-source: /a\nce-type: %E2%82%AC\n\nbody";
 
 pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "events",
     samples: || {
-        let batch = format!("content-type: application/cloudevents-batch+json\n\n[{JSON},{BYTES}]");
-        let one = format!("content-type: application/cloudevents+json\n\n{JSON}");
-        vec![one.into(), batch.into(), BINARY.into()]
+        let batch = format!(
+            "content-type: application/cloudevents-batch+json\n\n\
+             [{JSON_EVENT},{JSON_EVENT_WITH_BASE64}]"
+        );
+        let one = format!("content-type: application/cloudevents+json\n\n{JSON_EVENT}");
+        vec![one.into(), batch.into(), BINARY_MODE_MESSAGE.into()]
     },
     run: |bytes| {
         let (headers, body) = split(bytes);

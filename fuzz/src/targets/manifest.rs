@@ -6,9 +6,9 @@ use synod_manifest::{ManifestOptions, expand, parse};
 
 use crate::target::FuzzTarget;
 
-const SHOP: &str = include_str!("../../../examples/shop/app.toml");
+const SHOP_MANIFEST: &str = include_str!("../../../examples/shop/app.toml");
 
-const OTHER: &str = r#"
+const SMALL_MANIFEST: &str = r#"
 app = "a"
 [vars]
 word = "w"
@@ -35,7 +35,7 @@ instances = 3
 
 pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "manifest",
-    samples: || vec![SHOP.into(), OTHER.into()],
+    samples: || vec![SHOP_MANIFEST.into(), SMALL_MANIFEST.into()],
     run: |bytes| {
         let text = String::from_utf8_lossy(bytes);
         let (path, options) = (Path::new("/apps/app.toml"), ManifestOptions::default());
