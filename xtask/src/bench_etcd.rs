@@ -89,7 +89,7 @@ pub(crate) fn run(root: &Path, options: &BenchEtcdOptions) -> anyhow::Result<()>
         Some(file) => file.clone(),
         None => build::synod(root, "release")?,
     };
-    let load = build::bench(root, "synod-etcd", "load", "release")?;
+    let load_client = build::bench(root, "synod-etcd", "load", "release")?;
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
     fs::create_dir_all(&parent)
         .with_context(|| format!("failed to create {}", parent.display()))?;
@@ -98,7 +98,7 @@ pub(crate) fn run(root: &Path, options: &BenchEtcdOptions) -> anyhow::Result<()>
     println!("{}", disk::sync_times(dir.path())?);
 
     let start = |name, kind, program: &Path| {
-        BenchCluster::start(name, kind, options.members.into(), program, dir.path(), &load)
+        BenchCluster::start(name, kind, options.members.into(), program, dir.path(), &load_client)
     };
     let mut clusters = vec![start("synod", ClusterKind::Synod, &synod)?];
     if let Some(other) = &options.beside {
@@ -116,16 +116,16 @@ pub(crate) fn run(root: &Path, options: &BenchEtcdOptions) -> anyhow::Result<()>
             ),
         }
     }
-    let rows = measure(options, &load, &clusters)?;
+    let rows = measure(options, &load_client, &clusters)?;
     let names: Vec<_> = clusters.iter().map(|cluster| cluster.name).collect();
     let mut metrics =
         vec![ClusterMetric::new("memory per member, MiB", &clusters, BenchCluster::memory_mib)?];
     let keys = if options.quick { options.keys.min(20_000) } else { options.keys };
     if keys > 0 {
-        clusters.iter().try_for_each(|cluster| cluster.fill(&load, keys))?;
+        clusters.iter().try_for_each(|cluster| cluster.fill(&load_client, keys))?;
         let label = format!("the same with {keys} more keys, MiB");
         metrics.push(ClusterMetric::new(&label, &clusters, BenchCluster::memory_mib)?);
-        let start = |cluster: &mut BenchCluster| cluster.restart_one(&load, keys);
+        let start = |cluster: &mut BenchCluster| cluster.restart_one(&load_client, keys);
         let seconds = clusters.iter_mut().map(start).collect::<anyhow::Result<_>>()?;
         metrics
             .push(ClusterMetric { label: "a member's start with them, s".into(), values: seconds });
@@ -140,7 +140,7 @@ pub(crate) fn run(root: &Path, options: &BenchEtcdOptions) -> anyhow::Result<()>
 
 fn measure(
     options: &BenchEtcdOptions,
-    load: &Path,
+    load_client: &Path,
     clusters: &[BenchCluster],
 ) -> anyhow::Result<Vec<CaseResults>> {
     let is_wanted = |case: &&BenchCase| {
@@ -157,7 +157,7 @@ fn measure(
         eprintln!("round {round} of {rounds}");
         for (case, row) in cases.iter().zip(&mut rows) {
             for (cluster, samples) in clusters.iter().zip(&mut row.samples) {
-                samples.push(run_case(load, case, case.operations / divisor, cluster)?);
+                samples.push(run_case(load_client, case, case.operations / divisor, cluster)?);
             }
         }
     }
@@ -165,7 +165,7 @@ fn measure(
 }
 
 fn run_case(
-    load: &Path,
+    load_client: &Path,
     case: &BenchCase,
     operations: u32,
     cluster: &BenchCluster,
@@ -173,7 +173,7 @@ fn run_case(
     let (in_flight, operations) = (case.in_flight.to_string(), operations.to_string());
     let (addresses, pids) = (cluster.addresses(), cluster.pids());
     let args = [case.operation, &in_flight, &operations, &addresses, &pids];
-    let mut child = ChildGuard::start_and_read(load, &args)
+    let mut child = ChildGuard::start_and_read(load_client, &args)
         .with_context(|| format!("{} failed in case {}", cluster.name, case.name))?;
     child.wait()?;
     BenchSample::parse(child.first_line())

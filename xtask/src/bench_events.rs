@@ -60,7 +60,7 @@ pub(crate) fn run(root: &Path, options: &BenchEventsOptions) -> anyhow::Result<(
         Some(file) => file.clone(),
         None => build::synod(root, "release")?,
     };
-    let load = build::bench(root, "synod-bench", "events", "release")?;
+    let load_client = build::bench(root, "synod-bench", "events", "release")?;
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
     fs::create_dir_all(&parent)
         .with_context(|| format!("failed to create {}", parent.display()))?;
@@ -68,17 +68,19 @@ pub(crate) fn run(root: &Path, options: &BenchEventsOptions) -> anyhow::Result<(
     disk::ensure_on_disk(dir.path())?;
     println!("{}", disk::sync_times(dir.path())?);
 
-    let one = BenchApp::start(&synod, &dir.path().join("one"), &[])?;
-    let three = BenchApp::start(&synod, &dir.path().join("three"), &["--members", "3"])?;
-    let delivered = [&one, &three].map(|ours| ours.measure_delivery(&load));
-    let mut servers = vec![one.into_server("synod")?, three.into_server("synod×3")?];
+    let single_member = BenchApp::start(&synod, &dir.path().join("one"), &[])?;
+    let three_members = BenchApp::start(&synod, &dir.path().join("three"), &["--members", "3"])?;
+    let delivery_latencies =
+        [&single_member, &three_members].map(|ours| ours.measure_delivery(&load_client));
+    let mut servers =
+        vec![single_member.into_server("synod")?, three_members.into_server("synod×3")?];
     if !options.alone {
         servers.extend(baselines::start_all(dir.path())?);
     }
-    for (operation, samples) in measure(options, &load, &servers)? {
+    for (operation, samples) in measure(options, &load_client, &servers)? {
         print_table(operation, &servers, &samples);
     }
-    for (name, figures) in ["synod", "synod×3"].iter().zip(delivered) {
+    for (name, figures) in ["synod", "synod×3"].iter().zip(delivery_latencies) {
         println!("{name}, published to delivered at 1,000 events/s: {}", figures?);
     }
     Ok(())
@@ -89,7 +91,7 @@ type SamplesByServer = Vec<Vec<BenchSample>>;
 
 fn measure(
     options: &BenchEventsOptions,
-    load: &Path,
+    load_client: &Path,
     servers: &[BenchServer],
 ) -> anyhow::Result<[(&'static str, SamplesByServer); 2]> {
     let (publishers, events) = (options.publishers.to_string(), options.events.to_string());
@@ -98,9 +100,13 @@ fn measure(
     for round in 1..=options.rounds {
         eprintln!("round {round} of {}", options.rounds);
         for (index, server) in servers.iter().enumerate() {
-            published[index].push(server.run_load(load, "publish", &[&publishers, &events])?);
+            published[index].push(server.run_load(
+                load_client,
+                "publish",
+                &[&publishers, &events],
+            )?);
             if server.can_replay {
-                replayed[index].push(server.run_load(load, "replay", &[&events])?);
+                replayed[index].push(server.run_load(load_client, "replay", &[&events])?);
             }
         }
     }
@@ -135,13 +141,13 @@ fn print_table(operation: &str, servers: &[BenchServer], samples: &SamplesByServ
 impl BenchServer {
     fn run_load(
         &self,
-        load: &Path,
+        load_client: &Path,
         operation: &str,
         amounts: &[&str],
     ) -> anyhow::Result<BenchSample> {
         let target = [operation, self.protocol, &self.address, &self.secret];
         let args = [&target[..], amounts, &[&self.pids]].concat();
-        let mut child = ChildGuard::start_and_read(load, &args)
+        let mut child = ChildGuard::start_and_read(load_client, &args)
             .with_context(|| format!("{} failed to {operation}", self.name))?;
         child.wait()?;
         BenchSample::parse(child.first_line())

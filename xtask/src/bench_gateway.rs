@@ -48,14 +48,17 @@ pub(crate) fn run(root: &Path, options: &BenchGatewayOptions) -> anyhow::Result<
         BenchProxy::start_role("proxy", &request_cost, endpoint.first_line())?,
     ];
     if let Some(synod) = build::installed_synod()? {
-        proxies.push(proxy::installed(&config_dir, &synod, &request_cost)?);
+        proxies.push(proxy::start_installed_gateway(&config_dir, &synod, &request_cost)?);
     }
     if let Some(other) = &options.beside {
         proxies.push(BenchProxy::start_other_build(other, endpoint.first_line())?);
     }
     for (name, start) in [
-        ("nginx", proxy::nginx as fn(&ProxyConfigDir, &Path, &str) -> anyhow::Result<BenchProxy>),
-        ("envoy", proxy::envoy),
+        (
+            "nginx",
+            proxy::start_nginx as fn(&ProxyConfigDir, &Path, &str) -> anyhow::Result<BenchProxy>,
+        ),
+        ("envoy", proxy::start_envoy),
     ] {
         match build::find_program(name) {
             Some(program) => proxies.push(start(&config_dir, &program, endpoint.first_line())?),
@@ -66,7 +69,7 @@ pub(crate) fn run(root: &Path, options: &BenchGatewayOptions) -> anyhow::Result<
     for round in 1..=options.rounds {
         eprintln!("round {round} of {}", options.rounds);
         for (proxy, samples) in proxies.iter().zip(&mut measured) {
-            samples.push(load(&request_cost, proxy, options.requests)?);
+            samples.push(run_load(&request_cost, proxy, options.requests)?);
         }
     }
     let names = proxies.iter().map(|proxy| proxy.name.as_str());
@@ -75,7 +78,11 @@ pub(crate) fn run(root: &Path, options: &BenchGatewayOptions) -> anyhow::Result<
     Ok(())
 }
 
-fn load(request_cost: &Path, proxy: &BenchProxy, requests: u32) -> anyhow::Result<GatewaySample> {
+fn run_load(
+    request_cost: &Path,
+    proxy: &BenchProxy,
+    requests: u32,
+) -> anyhow::Result<GatewaySample> {
     let (requests, pid) = (requests.to_string(), proxy.pid.to_string());
     let mut load =
         ChildGuard::start_and_read(request_cost, &["load", &proxy.address, &requests, &pid])

@@ -98,14 +98,18 @@ fn table(log: &str, cpu_seconds: f64, wall_seconds: f64) -> anyhow::Result<Strin
     }
     let mut rows = Vec::from_iter(packages);
     rows.sort_by(|a, b| b.1.total_cmp(&a.1));
-    let (mut ours, mut theirs) = (0.0, 0.0);
+    let (mut synod_seconds, mut dependency_seconds) = (0.0, 0.0);
     for (package, seconds) in &rows {
-        if package.starts_with("synod") { ours += seconds } else { theirs += seconds }
+        if package.starts_with("synod") {
+            synod_seconds += seconds
+        } else {
+            dependency_seconds += seconds
+        }
     }
     let totals = [
-        ("Synod's crates", ours),
-        ("dependencies", theirs),
-        ("cargo and build scripts", cpu_seconds - ours - theirs),
+        ("Synod's crates", synod_seconds),
+        ("dependencies", dependency_seconds),
+        ("cargo and build scripts", cpu_seconds - synod_seconds - dependency_seconds),
         ("total CPU time", cpu_seconds),
         ("wall time", wall_seconds),
     ];

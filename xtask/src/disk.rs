@@ -8,14 +8,14 @@ use std::time::Instant;
 use anyhow::ensure;
 
 /// The `statfs` magic numbers of tmpfs and ramfs.
-const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];
+const IN_MEMORY_FS_TYPES: [u64; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Rejects an in-memory file system, where free syncs would make the results meaningless.
 pub(crate) fn ensure_on_disk(dir: &Path) -> anyhow::Result<()> {
     let kind = rustix::fs::statfs(dir)?.f_type as u64;
     let parent = dir.parent().unwrap_or(dir).display();
     ensure!(
-        !IN_MEMORY.contains(&kind),
+        !IN_MEMORY_FS_TYPES.contains(&kind),
         "{parent} is on an in-memory file system; pass a directory on a disk with --dir"
     );
     Ok(())

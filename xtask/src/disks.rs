@@ -9,7 +9,7 @@ use crate::build;
 use crate::outcome::CheckOutcome;
 
 /// The test's exit code if it skipped a case. The test prints the reason.
-const SKIPPED: i32 = 77;
+const EXIT_SKIPPED: i32 = 77;
 
 pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
     let program = build::test(root, "disks")?;
@@ -19,7 +19,7 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
         .context("failed to start the disk test")?;
     match status.code() {
         Some(0) => Ok(CheckOutcome::Passed),
-        Some(SKIPPED) => Ok(CheckOutcome::Skipped),
+        Some(EXIT_SKIPPED) => Ok(CheckOutcome::Skipped),
         Some(_) => Ok(CheckOutcome::Failed),
         None => bail!("the test was killed: {status}"),
     }

@@ -27,16 +27,16 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<CheckOutcome> {
 }
 
 /// Describes each build in the tree `run` that the tree `test` does not reuse.
-fn differences(run: &str, test: &str) -> Vec<String> {
-    let test = builds(test);
+fn differences(run_tree: &str, test_tree: &str) -> Vec<String> {
+    let test_tree = builds(test_tree);
     let describe = |(package, features): &(&str, BTreeSet<&str>)| {
         let supersets =
-            test.iter().filter(|(name, set)| name == package && set.is_superset(features));
+            test_tree.iter().filter(|(name, set)| name == package && set.is_superset(features));
         let closest = supersets.map(|(_, set)| set - features).min_by_key(BTreeSet::len);
         let extra = Vec::from_iter(closest.unwrap_or_default());
         format!("{package} is built twice, because only the tests enable {extra:?}")
     };
-    builds(run).difference(&test).map(describe).collect()
+    builds(run_tree).difference(&test_tree).map(describe).collect()
 }
 
 /// Parses lines of the form `NAME VERSION (SOURCE)|FEATURE,FEATURE|`.
@@ -55,13 +55,13 @@ mod tests {
 
     #[test]
     fn reports_test_only_features() {
-        let run = "jobs v1 (/jobs)||\n\nsyn v2|full| (*)\ntokio v1|rt|";
-        let test =
+        let run_tree = "jobs v1 (/jobs)||\n\nsyn v2|full| (*)\ntokio v1|rt|";
+        let test_tree =
             "jobs v1 (/jobs)|schema|\nloom v1||\nsyn v2|full|\nsyn v2|fold,full|\ntokio v1|fs,rt|";
         let expected = [
             r#"jobs v1 is built twice, because only the tests enable ["schema"]"#,
             r#"tokio v1 is built twice, because only the tests enable ["fs"]"#,
         ];
-        assert_eq!(differences(run, test), expected);
+        assert_eq!(differences(run_tree, test_tree), expected);
     }
 }

@@ -47,13 +47,15 @@ pub(crate) fn run_briefly(root: &Path) -> anyhow::Result<bool> {
 fn start(root: &Path, arguments: &[String]) -> anyhow::Result<bool> {
     // Use the test profile, which detects arithmetic overflow.
     let program = build::program_as_test(root, "synod-fuzz")?;
-    let trail = tempfile::NamedTempFile::new()?;
+    let repro_file = tempfile::NamedTempFile::new()?;
     let mut command = Command::new(program);
-    command.args(arguments).arg("--trail").arg(trail.path()).stdin(Stdio::null());
+    command.args(arguments).arg("--trail").arg(repro_file.path()).stdin(Stdio::null());
     let status = command.status().context("failed to start the fuzzer")?;
     if status.code().is_none() {
-        let last = fs::read_to_string(trail.path())?;
-        println!("FAILED: the fuzzer crashed ({status})\n  to reproduce: cargo xtask fuzz {last}");
+        let repro_args = fs::read_to_string(repro_file.path())?;
+        println!(
+            "FAILED: the fuzzer crashed ({status})\n  to reproduce: cargo xtask fuzz {repro_args}"
+        );
     }
     Ok(status.success())
 }

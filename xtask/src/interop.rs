@@ -12,7 +12,7 @@ use crate::outcome::CheckOutcome;
 use crate::{build, cargo, shop};
 
 /// The exit code of `run.py` if a suite was skipped and none failed.
-const SKIPPED: i32 = 77;
+const EXIT_SKIPPED: i32 = 77;
 
 /// Returns the etcd binary that `interop/install.sh` installed, if any.
 pub(crate) fn etcd(root: &Path) -> Option<PathBuf> {
@@ -53,7 +53,7 @@ pub(crate) fn run(root: &Path, synod: &Path, suites: &[String]) -> anyhow::Resul
         .context("the suites need python3")?;
     match status.code() {
         Some(0) => Ok(CheckOutcome::Passed),
-        Some(SKIPPED) => Ok(CheckOutcome::Skipped),
+        Some(EXIT_SKIPPED) => Ok(CheckOutcome::Skipped),
         Some(_) => Ok(CheckOutcome::Failed),
         None => bail!("the suites were killed: {status}"),
     }

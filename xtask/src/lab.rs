@@ -25,30 +25,34 @@ const SEEDS: [(&str, u32); 12] = [
 ];
 
 /// Runs all seeds on the unmodified cores.
-pub(crate) fn all_seeds(root: &Path) -> anyhow::Result<bool> {
-    seeds(root, &build::lab_in(root, &cargo::target_dir(root), "seeds")?, 100)
+pub(crate) fn run_all_seeds(root: &Path) -> anyhow::Result<bool> {
+    run_seeds(root, &build::lab_in(root, &cargo::target_dir(root), "seeds")?, 100)
 }
 
-/// Runs the first quarter of the seeds. It reuses the build of [`kills`], with every bug switched off.
-pub(crate) fn first_seeds(root: &Path) -> anyhow::Result<bool> {
-    seeds(root, &overlay_build::program(root, "seeds")?, 25)
+/// Runs the first quarter of the seeds. It reuses the build of [`replay_mutant_kills`], with every bug switched off.
+pub(crate) fn run_first_seeds(root: &Path) -> anyhow::Result<bool> {
+    run_seeds(root, &overlay_build::build_lab_program(root, "seeds")?, 25)
 }
 
-fn seeds(root: &Path, program: &Path, percent: u32) -> anyhow::Result<bool> {
+fn run_seeds(root: &Path, program: &Path, percent: u32) -> anyhow::Result<bool> {
     let sweep = |(profile, count)| format!("--sweep={profile}=1..{}", count * percent / 100).into();
     run(&mut Command::new(program), root, &SEEDS.map(sweep))
 }
 
 /// Replays the kill matrix: each pinned kill must fail with its bug and pass without.
-pub(crate) fn kills(root: &Path) -> anyhow::Result<bool> {
-    run(&mut Command::new(overlay_build::program(root, "mutants")?), root, &["replay".into()])
+pub(crate) fn replay_mutant_kills(root: &Path) -> anyhow::Result<bool> {
+    run(
+        &mut Command::new(overlay_build::build_lab_program(root, "mutants")?),
+        root,
+        &["replay".into()],
+    )
 }
 
 /// Runs the command that hunts known bugs, with the arguments given.
-pub(crate) fn mutants(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
+pub(crate) fn run_mutants(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     let hunt = [OsString::from("hunt")];
     let arguments = if arguments.is_empty() { &hunt } else { arguments };
-    let mut command = Command::new(overlay_build::program(root, "mutants")?);
+    let mut command = Command::new(overlay_build::build_lab_program(root, "mutants")?);
     Ok(ExitCode::from(u8::from(!run(&mut command, root, arguments)?)))
 }
 

@@ -18,14 +18,14 @@ use anyhow::{Context, bail};
 use package::{DependencyKind, Package};
 use rules::LayerRules;
 
-const DOCUMENT: &str = "docs/internals/layers.md";
+const RULES_PATH: &str = "docs/internals/layers.md";
 
 /// Checks the workspace at `root` and returns a summary line.
 pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
-    let document = root.join(DOCUMENT);
+    let document = root.join(RULES_PATH);
     let text = fs::read_to_string(&document)
         .with_context(|| format!("cannot read {}", document.display()))?;
-    let rules = LayerRules::parse(&text).context(DOCUMENT)?;
+    let rules = LayerRules::parse(&text).context(RULES_PATH)?;
     let packages = package::read_all(root)?;
     let mut errors = violations(&rules, &packages);
     let manifest = fs::read_to_string(root.join("Cargo.toml")).context("cannot read Cargo.toml")?;
@@ -42,20 +42,20 @@ pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
     for violation in &errors {
         eprintln!("layers: {violation}");
     }
-    bail!("{} violations; see {DOCUMENT}", errors.len());
+    bail!("{} violations; see {RULES_PATH}", errors.len());
 }
 
 /// Returns one message per violation.
 fn violations(rules: &LayerRules, packages: &[Package]) -> Vec<String> {
     let mut errors = Vec::new();
-    let mut used = BTreeSet::new();
+    let mut used_edges = BTreeSet::new();
     for package in packages {
         check_floor(rules, package, &mut errors);
-        check_edges(rules, package, &mut used, &mut errors);
-        check_purity(rules, package, &mut errors);
+        check_edges(rules, package, &mut used_edges, &mut errors);
+        check_no_std_and_lints(rules, package, &mut errors);
         check_product_dependencies(rules, package, &mut errors);
     }
-    let stale = rules.edges.iter().filter(|edge| !used.contains(*edge));
+    let stale = rules.edges.iter().filter(|edge| !used_edges.contains(*edge));
     errors.extend(stale.map(|(from, to)| {
         format!("the listed edge {from} -> {to} does not exist; remove it from the list")
     }));
@@ -78,7 +78,7 @@ fn check_floor(rules: &LayerRules, package: &Package, errors: &mut Vec<String>) 
 fn check_edges(
     rules: &LayerRules,
     package: &Package,
-    used: &mut BTreeSet<(String, String)>,
+    used_edges: &mut BTreeSet<(String, String)>,
     errors: &mut Vec<String>,
 ) {
     for (to, kind) in &package.workspace_deps {
@@ -96,7 +96,7 @@ fn check_edges(
             }
             std::cmp::Ordering::Equal if *kind == DependencyKind::Dev => {}
             std::cmp::Ordering::Equal if rules.edges.contains(&edge) => {
-                used.insert(edge);
+                used_edges.insert(edge);
             }
             std::cmp::Ordering::Equal => errors.push(format!(
                 "{from} -> {to} is not listed among the edges within {from_floor}; \
@@ -106,7 +106,7 @@ fn check_edges(
     }
 }
 
-fn check_purity(rules: &LayerRules, package: &Package, errors: &mut Vec<String>) {
+fn check_no_std_and_lints(rules: &LayerRules, package: &Package, errors: &mut Vec<String>) {
     let location = &package.location;
     if rules.no_std.contains(location) {
         if !package.is_no_std {

@@ -11,13 +11,13 @@ use anyhow::Context;
 use crate::{cargo, overlay_build};
 
 pub(crate) fn run(root: &Path) -> anyhow::Result<bool> {
-    let liar = overlay_build::liar(root)?;
+    let byzantine_binary = overlay_build::build_byzantine_synod(root)?;
     let mut command = cargo::command();
     command
         .current_dir(root)
         .args(["test", "--locked", "--workspace", "--test", "it"])
         .args(["--", "--exact", "pbft::liar::tolerates_and_identifies_byzantine_member"])
-        .env("SYNOD_LIAR", liar)
+        .env("SYNOD_LIAR", byzantine_binary)
         .stdin(Stdio::null());
     Ok(command.status().context("failed to start cargo")?.success())
 }

@@ -175,7 +175,7 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Lint => Ok(ExitCode::from(u8::from(lint::run(&root)? == CheckOutcome::Failed))),
-        Command::Mutants { arguments } => lab::mutants(&root, arguments),
+        Command::Mutants { arguments } => lab::run_mutants(&root, arguments),
         Command::Package(options) => Ok(ExitCode::from(u8::from(
             package::run(&root, "dist", options)? == CheckOutcome::Failed,
         ))),
@@ -188,7 +188,7 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             }
             Ok(ExitCode::SUCCESS)
         }
-        Command::Seeds => Ok(ExitCode::from(u8::from(!lab::all_seeds(&root)?))),
+        Command::Seeds => Ok(ExitCode::from(u8::from(!lab::run_all_seeds(&root)?))),
         Command::Takeover => {
             let has_passed = takeover::run(&root)? == CheckOutcome::Passed;
             Ok(ExitCode::from(u8::from(!has_passed)))

@@ -15,16 +15,16 @@ use crate::{build, cargo};
 
 /// The paths that a build needs: the sources, the docs that they include, and every workspace
 /// manifest.
-const COPIED: [&str; 7] =
+const COPIED_PATHS: [&str; 7] =
     ["Cargo.lock", "Cargo.toml", "crates", "docs", "examples", "fuzz", "xtask"];
 
 /// The copy renames `crates/`. It shares the tree's target directory to reuse third-party builds,
 /// and cargo conflates crates with the same name, version and relative path, even across
 /// workspaces.
-const RENAMED: (&str, &str) = ("crates", "overlaid");
+const CRATES_DIR_RENAME: (&str, &str) = ("crates", "overlaid");
 
 /// Builds one of the lab's programs with every known bug compiled in, each behind its switch.
-pub(crate) fn program(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn build_lab_program(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let (target, patched) = (cargo::target_dir(root), patched_files(root, FOLDER)?);
     let copy = target.join("overlaid");
     write_copy(root, &copy, patched)?;
@@ -33,7 +33,7 @@ pub(crate) fn program(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
 
 /// Builds a Byzantine `synod` and returns its path. It uses a separate target directory, so that it
 /// never overwrites the honest binary.
-pub(crate) fn liar(root: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn build_byzantine_synod(root: &Path) -> anyhow::Result<PathBuf> {
     let (dir, mut patched) =
         (cargo::target_dir(root).join("liar"), patched_files(root, BYZANTINE_FOLDER)?);
     switch_on(&mut patched, "L1");
@@ -55,12 +55,12 @@ fn write_copy(root: &Path, copy: &Path, patched: BTreeMap<String, String>) -> an
         patched.into_iter().map(|(path, text)| (root.join(path), text.into_bytes())).collect();
     let manifest = root.join("Cargo.toml");
     let text = fs::read_to_string(&manifest)?;
-    let (from, to) = (format!("\"{}/", RENAMED.0), format!("\"{}/", RENAMED.1));
+    let (from, to) = (format!("\"{}/", CRATES_DIR_RENAME.0), format!("\"{}/", CRATES_DIR_RENAME.1));
     changed.insert(manifest, text.replace(&from, &to).into_bytes());
 
     fs::create_dir_all(copy)?;
-    for name in COPIED {
-        let to = if name == RENAMED.0 { RENAMED.1 } else { name };
+    for name in COPIED_PATHS {
+        let to = if name == CRATES_DIR_RENAME.0 { CRATES_DIR_RENAME.1 } else { name };
         mirror(&root.join(name), &copy.join(to), &changed)
             .with_context(|| format!("failed to copy {name} to {}", copy.display()))?;
     }

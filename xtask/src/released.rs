@@ -10,13 +10,13 @@ use anyhow::{Context, ensure};
 use crate::{build, cargo};
 
 /// The commit of release 0.1.0.
-pub(crate) const FIRST: &str = "50ea9545fcf195ae63b82a468e0111839e773465";
+pub(crate) const FIRST_RELEASE: &str = "50ea9545fcf195ae63b82a468e0111839e773465";
 /// The commits of all releases, oldest first.
-pub(crate) const RELEASES: [&str; 2] = [FIRST, "171bce08a9da9f808eb72763e01d3356f7d16786"];
+pub(crate) const RELEASES: [&str; 2] = [FIRST_RELEASE, "171bce08a9da9f808eb72763e01d3356f7d16786"];
 
 /// Returns the binary of a release. Prints a warning and returns `None` if this clone lacks the commit.
 pub(crate) fn program(root: &Path, commit: &str) -> anyhow::Result<Option<PathBuf>> {
-    if let Some(configured) = env::var_os("SYNOD_RELEASED").filter(|_| commit == FIRST) {
+    if let Some(configured) = env::var_os("SYNOD_RELEASED").filter(|_| commit == FIRST_RELEASE) {
         ensure!(
             Path::new(&configured).is_file(),
             "SYNOD_RELEASED={} is not a file",

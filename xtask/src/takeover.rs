@@ -7,7 +7,7 @@ use anyhow::Context;
 
 use crate::cargo;
 use crate::outcome::CheckOutcome;
-use crate::released::{self, FIRST, RELEASES};
+use crate::released::{self, FIRST_RELEASE, RELEASES};
 
 /// Tests that this build can take over the running apps and clusters of each release.
 pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
@@ -18,7 +18,7 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
         let mut command = cargo::command();
         command.args(["test", "--locked", "--workspace", "--examples", "--test", "it"]);
         command.args(["--", "takeover::"]);
-        if commit != FIRST {
+        if commit != FIRST_RELEASE {
             // Later releases have streams.
             command.args(["--skip", "streams_can_be_used_once"]);
         }

@@ -24,7 +24,7 @@ pub(crate) fn run(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCod
 pub(crate) fn run_short(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcome> {
     let mut arguments = SHORT_RUN_ARGS.map(OsString::from).to_vec();
     arguments.extend(["--synod".into(), synod.into()]);
-    if let Some(released) = released::program(root, released::FIRST)? {
+    if let Some(released) = released::program(root, released::FIRST_RELEASE)? {
         arguments.push("--from".into());
         arguments.push(released.into());
     }
@@ -35,7 +35,7 @@ pub(crate) fn run_short(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcom
 /// Replays each regression case. This build must pass, and the first release must produce the
 /// case's `# FOUND:` findings, which proves that the rules still detect them.
 pub(crate) fn run_app_cases(root: &Path, synod: &Path) -> anyhow::Result<bool> {
-    let released = released::program(root, released::FIRST)?;
+    let released = released::program(root, released::FIRST_RELEASE)?;
     let mut has_passed = true;
     for case in std::fs::read_dir(root.join("crates/sim/torture/cases"))? {
         let case = case?.path();

@@ -33,7 +33,7 @@ pub(crate) struct TortureEventsOptions {
 /// Returns whether the tests passed.
 pub(crate) fn run(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
     let balance_only = options.synod.is_some() || !options.fault.is_empty();
-    Ok((balance_only || deliveries(root, options)?) && balance(root, options)?)
+    Ok((balance_only || run_delivery_test(root, options)?) && run_balance_test(root, options)?)
 }
 
 pub(crate) fn run_briefly(root: &Path, synod: &Path) -> anyhow::Result<bool> {
@@ -42,10 +42,10 @@ pub(crate) fn run_briefly(root: &Path, synod: &Path) -> anyhow::Result<bool> {
         synod: Some(synod.into()),
         ..TortureEventsOptions::default()
     };
-    Ok(deliveries(root, &options)? && balance(root, &options)?)
+    Ok(run_delivery_test(root, &options)? && run_balance_test(root, &options)?)
 }
 
-fn deliveries(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
+fn run_delivery_test(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
     let mut command = cargo::command();
     command
         .current_dir(root)
@@ -59,7 +59,7 @@ fn deliveries(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<boo
     Ok(command.status().context("failed to start cargo")?.success())
 }
 
-fn balance(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
+fn run_balance_test(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
     let synod = match &options.synod {
         Some(file) => file.clone(),
         None => build::synod(root, "release")?,

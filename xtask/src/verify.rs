@@ -45,7 +45,7 @@ pub(crate) fn run(root: &Path, options: &VerifyOptions) -> ExitCode {
     for report in &reports {
         eprintln!("  {:<10}{}", report.step.name(), report.status.summary(is_ci));
     }
-    eprintln!("  {:<19}{}", "elapsed", minutes(runner.elapsed()));
+    eprintln!("  {:<19}{}", "elapsed", format_minutes(runner.elapsed()));
     ExitCode::from(u8::from(reports.iter().any(|report| report.status.is_failure(is_ci))))
 }
 
@@ -168,19 +168,19 @@ impl StepStatus {
     fn summary(self, is_ci: bool) -> String {
         match self {
             Self::Finished(_, duration) if self.is_failure(is_ci) => {
-                format!("FAILED   {}", minutes(duration))
+                format!("FAILED   {}", format_minutes(duration))
             }
             Self::Finished(CheckOutcome::Skipped, duration) => {
-                format!("SKIPPED  {}", minutes(duration))
+                format!("SKIPPED  {}", format_minutes(duration))
             }
-            Self::Finished(_, duration) => format!("passed   {}", minutes(duration)),
+            Self::Finished(_, duration) => format!("passed   {}", format_minutes(duration)),
             Self::OutOfTime => "left to `verify --all`: the time limit was reached".into(),
             Self::Unaffected => "left to `verify --all`: no recent change affects it".into(),
         }
     }
 }
 
-fn minutes(duration: Duration) -> String {
+fn format_minutes(duration: Duration) -> String {
     format!("{:5.1} min", duration.as_secs_f64() / 60.0)
 }
 
@@ -232,6 +232,6 @@ mod tests {
 
     #[test]
     fn minutes_are_shown_with_one_decimal() {
-        assert_eq!(minutes(Duration::from_secs(90)), "  1.5 min");
+        assert_eq!(format_minutes(Duration::from_secs(90)), "  1.5 min");
     }
 }

@@ -16,9 +16,9 @@ use serde_json::Value;
 
 use harness::{BenchHarness, path, report};
 
-const STARTS: usize = 100;
+const DAEMON_STARTS: usize = 100;
 const INSTANCES: usize = 100;
-const UPS: usize = 100;
+const UP_RUNS: usize = 100;
 
 fn main() {
     let harness = BenchHarness::new();
@@ -29,7 +29,7 @@ fn main() {
 fn measure_ready(harness: &BenchHarness) {
     let mut times = Vec::new();
     let mut memory = Vec::new();
-    for round in 0..STARTS {
+    for round in 0..DAEMON_STARTS {
         let data_dir = harness.path().join(format!("state-{round}"));
         let start = Instant::now();
         harness.run(&data_dir, &["daemon", "start"]);
@@ -49,7 +49,7 @@ fn measure_ready(harness: &BenchHarness) {
 fn measure_instances(harness: &BenchHarness) {
     let data_dir = harness.path().join("state-instances");
     let manifest = harness.path().join("app.toml");
-    let mut declared = Vec::new();
+    let mut start_latencies = Vec::new();
     for count in 1..=INSTANCES {
         let text =
             format!("app = \"bench\"\n[service.a]\nrun = \"sleep 1000000\"\ninstances = {count}\n");
@@ -60,16 +60,17 @@ fn measure_instances(harness: &BenchHarness) {
         .expect("ps prints JSON");
     for row in ps["instances"].as_array().expect("ps lists instances") {
         let timestamp = |name: &str| row[name].as_u64().expect("a time");
-        declared.push(Duration::from_millis(timestamp("started_ms") - timestamp("created_ms")));
+        start_latencies
+            .push(Duration::from_millis(timestamp("started_ms") - timestamp("created_ms")));
     }
-    report("declared to running", &mut declared);
-    let mut ups = Vec::new();
-    for _ in 0..UPS {
+    report("declared to running", &mut start_latencies);
+    let mut up_times = Vec::new();
+    for _ in 0..UP_RUNS {
         let start = Instant::now();
         harness.run(&data_dir, &["up", path(&manifest), "--detach"]);
-        ups.push(start.elapsed());
+        up_times.push(start.elapsed());
     }
-    report("second up, 100 instances", &mut ups);
+    report("second up, 100 instances", &mut up_times);
     println!("{:32} {:.1} MiB", "memory with 100 instances", harness.resident_mib(&data_dir));
     harness.run(&data_dir, &["down", "bench"]);
 }

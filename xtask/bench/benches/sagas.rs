@@ -50,22 +50,22 @@ fn main() {
     measure(&harness, &dir, "sequential", 1, SEQUENTIAL_SAGAS);
     measure(&harness, &dir, "64 concurrent", CONCURRENCY, CONCURRENT_SAGAS);
     let before = harness.resident_mib(&dir);
-    let started = park(&dir);
-    let each = (harness.resident_mib(&dir) - before) * 1024.0 / PARKED_SAGAS as f64;
-    println!("{:32} {each:.2} KiB each", "parked");
+    let started = start_sleeping_sagas(&dir);
+    let kib_per_saga = (harness.resident_mib(&dir) - before) * 1024.0 / PARKED_SAGAS as f64;
+    println!("{:32} {kib_per_saga:.2} KiB each", "parked");
     let [daemon, _] = harness.pids(&dir);
     measure_resumed(&dir, "  daemon killed to last one done", started, daemon, daemon);
     harness.run(&dir, &["down", "--all"]);
 
     let dir = harness.path().join("cluster");
     harness.run(&dir, &["up", path(&manifest), "--detach", "--members", "3"]);
-    let (started, [daemon, _]) = (park(&dir), harness.pids(&dir));
+    let (started, [daemon, _]) = (start_sleeping_sagas(&dir), harness.pids(&dir));
     measure_resumed(
         &dir,
         "  leader killed to last one done",
         started,
         daemon,
-        leader(&harness, &dir),
+        leader_pid(&harness, &dir),
     );
 }
 
@@ -81,12 +81,12 @@ fn measure(harness: &BenchHarness, dir: &Path, label: &str, clients: usize, coun
 }
 
 /// Starts the sleeping sagas, and returns the start time of the last one.
-fn park(dir: &Path) -> Instant {
+fn start_sleeping_sagas(dir: &Path) -> Instant {
     start_sagas(dir, "parked", CONCURRENCY, PARKED_SAGAS, 202);
     Instant::now()
 }
 
-fn leader(harness: &BenchHarness, dir: &Path) -> u64 {
+fn leader_pid(harness: &BenchHarness, dir: &Path) -> u64 {
     let listed = harness.run(dir, &["member", "list", "--output", "json"]);
     let listed: serde_json::Value = serde_json::from_str(&listed).expect("parse member list");
     let mut members = listed["members"].as_array().expect("members array").iter();

@@ -35,9 +35,9 @@ const SPANS_PER_DAY: u64 = 200 * 24 * 60 * 60;
 /// A trace has one log record.
 const SPANS_PER_TRACE: u64 = 8;
 /// The default batch size of OpenTelemetry SDKs.
-const BATCH: u64 = 512;
+const BATCH_SIZE: u64 = 512;
 const OPERATIONS: u64 = 10;
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
 const QUERIES: u64 = 200;
 
 fn main() {
@@ -48,33 +48,33 @@ fn main() {
     fs::write(&manifest, text).expect("write manifest");
     harness.run(&dir, &["up", path(&manifest), "--detach"]);
     measure_idle(&harness, &dir);
-    let sent = soak(&harness, &dir, days);
-    measure_queries(&dir, sent);
+    let spans_sent = soak(&harness, &dir, days);
+    measure_queries(&dir, spans_sent);
 }
 
 fn measure_idle(harness: &BenchHarness, dir: &Path) {
     let pids = harness.pids(dir);
     let before = cpu_time(pids);
-    thread::sleep(IDLE);
-    let share = (cpu_time(pids) - before).div_duration_f64(IDLE);
+    thread::sleep(IDLE_PERIOD);
+    let share = (cpu_time(pids) - before).div_duration_f64(IDLE_PERIOD);
     println!("{:32} {:.2} % of a core", "idle", share * 100.0);
 }
 
 /// Runs the soak test and returns the number of spans sent.
 fn soak(harness: &BenchHarness, dir: &Path, days: u64) -> u64 {
-    let (pids, mut exporter, mut sent) =
+    let (pids, mut exporter, mut spans_sent) =
         (harness.pids(dir), BenchExporter::connect(harness, dir), 0);
     for quarter in 1..=4 * days {
-        let (first, before, mut dropped) = (sent, cpu_time(pids), 0);
-        while sent < quarter * SPANS_PER_DAY / 4 {
-            let response = exporter.export("traces", &spans(sent));
+        let (first, before, mut dropped) = (spans_sent, cpu_time(pids), 0);
+        while spans_sent < quarter * SPANS_PER_DAY / 4 {
+            let response = exporter.export("traces", &spans(spans_sent));
             let response =
                 ExportTraceServiceResponse::decode(&*response).expect("decode OTLP response");
             dropped += response.partial_success.map_or(0, |part| part.rejected_spans);
-            exporter.export("logs", &logs(sent));
-            sent += BATCH;
+            exporter.export("logs", &logs(spans_sent));
+            spans_sent += BATCH_SIZE;
         }
-        let rate = (sent - first) as f64 / (cpu_time(pids) - before).as_secs_f64();
+        let rate = (spans_sent - first) as f64 / (cpu_time(pids) - before).as_secs_f64();
         println!(
             "{:32} {rate:.0} spans a second of CPU time, {dropped} dropped, {:.0} MiB of memory, {} MiB on disk",
             format!("day {:.2}", quarter as f64 / 4.0),
@@ -82,11 +82,11 @@ fn soak(harness: &BenchHarness, dir: &Path, days: u64) -> u64 {
             disk_usage(&dir.join("telemetry")) >> 20,
         );
     }
-    sent
+    spans_sent
 }
 
 /// Times queries over the newest million spans, which are still retained.
-fn measure_queries(dir: &Path, sent: u64) {
+fn measure_queries(dir: &Path, spans_sent: u64) {
     let mut api =
         BufReader::new(UnixStream::connect(dir.join("api.sock")).expect("connect to daemon"));
     let mut measure = |label: &str, target: &dyn Fn(u64) -> String| {
@@ -99,7 +99,7 @@ fn measure_queries(dir: &Path, sent: u64) {
         report(label, &mut (0..QUERIES).map(query).collect::<Vec<_>>());
     };
     measure("trace by id", &|index| {
-        let id = trace_id(sent - 1 - random(index) % 1_000_000);
+        let id = trace_id(spans_sent - 1 - random(index) % 1_000_000);
         format!("/v1/traces/{:032x}", u128::from_be_bytes(id))
     });
     measure("errors of an operation", &|index| {
@@ -144,7 +144,7 @@ fn exchange(stream: &mut BufReader<impl Read + Write>, head: &str, body: &[u8]) 
 
 fn spans(first: u64) -> ExportTraceServiceRequest {
     let now_ns = now_ns();
-    let spans = (first..first + BATCH).map(|number| span(number, now_ns)).collect();
+    let spans = (first..first + BATCH_SIZE).map(|number| span(number, now_ns)).collect();
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { scope_spans, ..ResourceSpans::default() }];
     ExportTraceServiceRequest { resource_spans }
@@ -184,7 +184,7 @@ fn logs(first: u64) -> ExportLogsServiceRequest {
         ..LogRecord::default()
     };
     let log_records =
-        (first..first + BATCH).step_by(SPANS_PER_TRACE as usize).map(record).collect();
+        (first..first + BATCH_SIZE).step_by(SPANS_PER_TRACE as usize).map(record).collect();
     let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
     let resource_logs = vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }];
     ExportLogsServiceRequest { resource_logs }

@@ -39,7 +39,7 @@ impl BenchCluster {
         size: usize,
         program: &Path,
         dir: &Path,
-        load: &Path,
+        load_client: &Path,
     ) -> anyhow::Result<Self> {
         let ports = free_ports(2 * size)?;
         let (clients, peers) = ports.split_at(size);
@@ -56,7 +56,7 @@ impl BenchCluster {
             let program = program.to_owned();
             cluster.members.push(BenchMember { program, arguments, address, stderr_path, process });
         }
-        cluster.members.iter().try_for_each(|member| member.wait_ready(load, &[]))?;
+        cluster.members.iter().try_for_each(|member| member.wait_ready(load_client, &[]))?;
         Ok(cluster)
     }
 
@@ -83,28 +83,28 @@ impl BenchCluster {
     }
 
     /// Writes `keys` keys.
-    pub(super) fn fill(&self, load: &Path, keys: u32) -> anyhow::Result<()> {
-        run(load, &["fill", &keys.to_string(), &self.members[0].address])
+    pub(super) fn fill(&self, load_client: &Path, keys: u32) -> anyhow::Result<()> {
+        run(load_client, &["fill", &keys.to_string(), &self.members[0].address])
     }
 
     /// Stops the last member and starts it again; returns the seconds until it serves the last key.
-    pub(super) fn restart_one(&mut self, load: &Path, keys: u32) -> anyhow::Result<f64> {
+    pub(super) fn restart_one(&mut self, load_client: &Path, keys: u32) -> anyhow::Result<f64> {
         let member = self.members.last_mut().expect("a cluster has a member");
         let pid = Pid::from_child(&member.process);
         kill_process(pid, Signal::TERM)?;
         member.process.wait()?;
         let started = Instant::now();
         member.process = spawn(&member.program, &member.arguments, &member.stderr_path)?;
-        member.wait_ready(load, &[&format!("fill-{:08}", keys - 1)])?;
+        member.wait_ready(load_client, &[&format!("fill-{:08}", keys - 1)])?;
         Ok(started.elapsed().as_secs_f64())
     }
 }
 
 impl BenchMember {
     /// Waits until the member serves a linearizable read, and has `key` if one is given.
-    fn wait_ready(&self, load: &Path, key: &[&str]) -> anyhow::Result<()> {
+    fn wait_ready(&self, load_client: &Path, key: &[&str]) -> anyhow::Result<()> {
         let arguments = [&["ready", &self.address], key].concat();
-        run(load, &arguments).with_context(|| {
+        run(load_client, &arguments).with_context(|| {
             let errors = fs::read_to_string(&self.stderr_path).unwrap_or_default();
             let last = errors.lines().last().unwrap_or("no error output");
             format!("{} is not ready: {last}", self.program.display())
@@ -162,8 +162,8 @@ fn spawn(
 }
 
 /// Runs the load client to completion.
-fn run(load: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-    ChildGuard::start_and_read(load, arguments)?.wait()
+fn run(load_client: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+    ChildGuard::start_and_read(load_client, arguments)?.wait()
 }
 
 /// Returns currently free ports, because members need each other's ports before they start. If

@@ -20,9 +20,9 @@ const NOBODY: u32 = 65_534;
 pub(super) fn start_all(dir: &Path) -> anyhow::Result<Vec<BenchServer>> {
     let mut all = Vec::new();
     for (name, program, start) in [
-        ("redis", find_program("redis-server"), redis as fn(&Path, &Path) -> _),
-        ("postgres", find_postgres(), postgres),
-        ("nats", find_program("nats-server"), nats),
+        ("redis", find_program("redis-server"), start_redis as fn(&Path, &Path) -> _),
+        ("postgres", find_postgres(), start_postgres),
+        ("nats", find_program("nats-server"), start_nats),
     ] {
         match program {
             Some(program) => all.push(start(&dir.join(name), &program)?),
@@ -33,7 +33,7 @@ pub(super) fn start_all(dir: &Path) -> anyhow::Result<Vec<BenchServer>> {
 }
 
 /// Starts Redis Streams, with the log synced before each response.
-fn redis(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
+fn start_redis(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
     let mut command = Command::new(program);
@@ -43,7 +43,7 @@ fn redis(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
 }
 
 /// Starts PostgreSQL, where a table serves as the outbox.
-fn postgres(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
+fn start_postgres(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
     let is_root = rustix::process::geteuid().is_root();
@@ -72,7 +72,7 @@ fn postgres(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
 }
 
 /// Starts JetStream, overriding its default of syncing only every two minutes.
-fn nats(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
+fn start_nats(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
     let config = dir.join("nats.conf");

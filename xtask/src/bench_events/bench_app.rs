@@ -28,13 +28,13 @@ impl BenchApp {
     }
 
     /// Measures the latency from publisher to subscriber at 1,000 events per second.
-    pub(super) fn measure_delivery(&self, load: &Path) -> anyhow::Result<String> {
+    pub(super) fn measure_delivery(&self, load_client: &Path) -> anyhow::Result<String> {
         let file = self.daemon.dir().join("delivered");
         let manifest = format!(
             "app = \"deliver\"\n[service.listener]\nrun = ['{}', 'deliver', '1000', '20000', '{}']\n\
              ports = {{ http = \"auto\" }}\n[subscription.bench]\non = [\"order.placed\"]\n\
              to = \"listener:/\"\n",
-            load.display(),
+            load_client.display(),
             file.display()
         );
         self.daemon.up("deliver", &manifest, &[])?;

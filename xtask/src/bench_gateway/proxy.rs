@@ -71,7 +71,7 @@ impl BenchProxy {
 }
 
 /// Starts the gateway of a `synod` binary, with its own copy of the endpoint as a service.
-pub(super) fn installed(
+pub(super) fn start_installed_gateway(
     config_dir: &ProxyConfigDir,
     synod: &Path,
     request_cost: &Path,
@@ -100,7 +100,7 @@ fn gateway_pid(dir: &Path) -> Option<u32> {
 }
 
 /// Starts nginx as a single process.
-pub(super) fn nginx(
+pub(super) fn start_nginx(
     config_dir: &ProxyConfigDir,
     program: &Path,
     endpoint: &str,
@@ -150,7 +150,7 @@ pub(super) fn nginx(
 
 /// Starts Envoy with one worker thread; its main thread is idle. Statistics stay on, because they
 /// cannot be disabled.
-pub(super) fn envoy(
+pub(super) fn start_envoy(
     config_dir: &ProxyConfigDir,
     program: &Path,
     endpoint: &str,

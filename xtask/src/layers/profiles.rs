@@ -3,14 +3,15 @@
 /// Reports each crate of `[profile.release.package]` that `dist` does not set to level 3.
 pub(super) fn check(manifest: &str) -> Vec<String> {
     let dist = settings(manifest, "[profile.dist.package]");
-    let mut found = Vec::new();
+    let mut errors = Vec::new();
     for setting in settings(manifest, "[profile.release.package]") {
         let name = setting.split(['.', '=']).next().unwrap_or_default();
         if !dist.contains(&format!("{name}.opt-level=3")) {
-            found.push(format!("Cargo.toml: add `{name}.opt-level = 3` to [profile.dist.package]"));
+            errors
+                .push(format!("Cargo.toml: add `{name}.opt-level = 3` to [profile.dist.package]"));
         }
     }
-    found
+    errors
 }
 
 /// Returns the lines of a table, without comments and spaces.
@@ -42,8 +43,8 @@ mod tests {
             restored.opt-level = 3 # A comment.
             lower.opt-level = 2
         ";
-        let found = check(manifest);
-        assert_eq!(found.len(), 2, "{found:?}");
-        assert!(found[0].contains("`lower.") && found[1].contains("`missing."), "{found:?}");
+        let errors = check(manifest);
+        assert_eq!(errors.len(), 2, "{errors:?}");
+        assert!(errors[0].contains("`lower.") && errors[1].contains("`missing."), "{errors:?}");
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-const LIST: &str = "
+const RULES_DOCUMENT: &str = "
 # A document
 
 ```layers
@@ -38,7 +38,7 @@ fn package(location: &str, workspace_deps: &[(&str, DependencyKind)]) -> Package
 
 /// Applies `change` to the valid workspace and returns the violations.
 fn violations_after(change: impl FnOnce(&mut Vec<Package>)) -> Vec<String> {
-    let rules = LayerRules::parse(LIST).expect("the list is well-formed");
+    let rules = LayerRules::parse(RULES_DOCUMENT).expect("the list is well-formed");
     let mut packages = packages();
     change(&mut packages);
     violations(&rules, &packages)
@@ -53,10 +53,10 @@ fn with_edge(from: &str, to: &str, kind: DependencyKind) -> Vec<String> {
 }
 
 #[track_caller]
-fn assert_one(found: &[String], expected: &str) {
+fn assert_one(errors: &[String], expected: &str) {
     assert!(
-        matches!(found, [only] if only.contains(expected)),
-        "expected `{expected}`, found {found:?}"
+        matches!(errors, [only] if only.contains(expected)),
+        "expected `{expected}`, found {errors:?}"
     );
 }
 
@@ -74,40 +74,40 @@ fn rejects_upward_edge_even_for_tests() {
 
 #[test]
 fn rejects_unlisted_edge_except_for_tests() {
-    let found = with_edge("engine/store", "engine/sys", DependencyKind::Normal);
-    assert_one(&found, "engine/store -> engine/sys is not listed");
+    let errors = with_edge("engine/store", "engine/sys", DependencyKind::Normal);
+    assert_one(&errors, "engine/store -> engine/sys is not listed");
     assert!(with_edge("engine/store", "engine/sys", DependencyKind::Dev).is_empty());
 }
 
 #[test]
 fn rejects_reverse_of_listed_edge() {
-    let found = with_edge("core/base", "core/wal", DependencyKind::Normal);
-    assert_one(&found, "core/base -> core/wal is not listed");
+    let errors = with_edge("core/base", "core/wal", DependencyKind::Normal);
+    assert_one(&errors, "core/base -> core/wal is not listed");
 }
 
 #[test]
 fn rejects_stale_listed_edge() {
-    let found =
+    let errors =
         violations_after(|packages| packages.retain(|package| package.location != "core/wal"));
-    assert_one(&found, "core/wal -> core/base does not exist");
-    let found = violations_after(|packages| {
+    assert_one(&errors, "core/wal -> core/base does not exist");
+    let errors = violations_after(|packages| {
         for package in packages.iter_mut().filter(|package| package.location == "core/wal") {
             package.workspace_deps[0].1 = DependencyKind::Dev;
         }
     });
-    assert_one(&found, "core/wal -> core/base does not exist");
+    assert_one(&errors, "core/wal -> core/base does not exist");
 }
 
 #[test]
 fn rejects_dependency_outside_crates() {
-    let found = with_edge("engine/store", "./xtask", DependencyKind::Normal);
-    assert_one(&found, "outside crates/");
+    let errors = with_edge("engine/store", "./xtask", DependencyKind::Normal);
+    assert_one(&errors, "outside crates/");
 }
 
 #[test]
 fn rejects_unlisted_floor() {
-    let found = violations_after(|packages| packages.push(package("attic/chest", &[])));
-    assert_one(&found, "attic, which is not a listed floor");
+    let errors = violations_after(|packages| packages.push(package("attic/chest", &[])));
+    assert_one(&errors, "attic, which is not a listed floor");
 }
 
 #[test]
@@ -116,46 +116,46 @@ fn replicated_cores_stay_pure() {
         &violations_after(|packages| packages[0].is_no_std = false),
         "must declare #![no_std]",
     );
-    let found = violations_after(|packages| {
+    let errors = violations_after(|packages| {
         packages[0].external_deps.insert("rand".into());
     });
-    assert_one(&found, "core/base uses rand");
+    assert_one(&errors, "core/base uses rand");
 }
 
 #[test]
 fn requires_workspace_lints() {
-    let found = violations_after(|packages| packages[3].inherits_workspace_lints = false);
-    assert_one(&found, "engine/store must declare [lints] workspace = true");
+    let errors = violations_after(|packages| packages[3].inherits_workspace_lints = false);
+    assert_one(&errors, "engine/store must declare [lints] workspace = true");
 }
 
 #[test]
 fn rejects_stale_listed_crate() {
-    let found = violations_after(|packages| {
+    let errors = violations_after(|packages| {
         packages.remove(1);
     });
-    assert_one(&found, "engine/sys is listed, but there is no such crate");
+    assert_one(&errors, "engine/sys is listed, but there is no such crate");
 }
 
 #[test]
 fn rejects_malformed_list() {
-    let bad = |line: &str| {
+    let parse_error = |line: &str| {
         let error = LayerRules::parse(&format!("```layers\n{line}\n```\n")).expect_err(line);
         format!("{error:#}")
     };
-    assert!(bad("floor a b\nedge a/x -> b/y").contains("only edges within one floor"));
-    assert!(bad("edge core/a -> b b").contains("b is listed twice"));
-    assert!(bad("clap-from cli").contains("cli is not a listed floor"));
-    assert!(bad("edge core/a").contains("expected `from -> to`"));
-    assert!(bad("roof blue").contains("line `roof blue`"));
-    assert!(bad("floor a\nfloor a").contains("listed twice"));
+    assert!(parse_error("floor a b\nedge a/x -> b/y").contains("only edges within one floor"));
+    assert!(parse_error("edge core/a -> b b").contains("b is listed twice"));
+    assert!(parse_error("clap-from cli").contains("cli is not a listed floor"));
+    assert!(parse_error("edge core/a").contains("expected `from -> to`"));
+    assert!(parse_error("roof blue").contains("line `roof blue`"));
+    assert!(parse_error("floor a\nfloor a").contains("listed twice"));
     assert!(LayerRules::parse("no block").is_err());
     assert!(LayerRules::parse("```layers\nfloor a\n").is_err());
 }
 
 #[test]
 fn only_tests_may_use_a_dev_only_crate() {
-    let found = with_edge("engine/store", "core/testkit", DependencyKind::Normal);
-    assert_one(&found, "core/testkit is dev-only");
+    let errors = with_edge("engine/store", "core/testkit", DependencyKind::Normal);
+    assert_one(&errors, "core/testkit is dev-only");
     assert!(with_edge("engine/store", "core/testkit", DependencyKind::Dev).is_empty());
 }
 

@@ -20,32 +20,35 @@ const HEADER: &str = "Synod is licensed under the Apache License, Version 2.0; o
 pub(super) fn copyright_file(root: &Path) -> anyhow::Result<String> {
     let tree = ["tree", "--locked", "-p", "synod", "-e", "normal", "--prefix", "none"];
     let tree = output(cargo::command().args(tree).current_dir(root))?;
-    let used: BTreeSet<&str> =
+    let used_crates: BTreeSet<&str> =
         tree.lines().map(|line| line.split(" (").next().unwrap_or(line)).collect();
     let metadata =
         ["metadata", "--locked", "--format-version", "1", "--filter-platform", "host-tuple"];
     let metadata: Value =
         serde_json::from_str(&output(cargo::command().args(metadata).current_dir(root))?)?;
     let packages = metadata["packages"].as_array().context("cargo lists no packages")?;
-    let mut users = BTreeMap::<String, Vec<String>>::new();
+    let mut crates_by_licence = BTreeMap::<String, Vec<String>>::new();
     for package in packages.iter().filter(|package| !package["source"].is_null()) {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
         let name = format!("{} v{}", field("name"), field("version"));
-        if used.contains(name.as_str()) {
-            let mut texts = texts(Path::new(field("manifest_path")).parent().unwrap_or(root))?;
+        if used_crates.contains(name.as_str()) {
+            let mut texts =
+                read_licence_texts(Path::new(field("manifest_path")).parent().unwrap_or(root))?;
             if texts.is_empty() {
                 texts.push(format!("Licensed under {}.", field("license")));
             }
-            texts.into_iter().for_each(|text| users.entry(text).or_default().push(name.clone()));
+            texts
+                .into_iter()
+                .for_each(|text| crates_by_licence.entry(text).or_default().push(name.clone()));
         }
     }
     let part = |(text, names): (String, Vec<String>)| {
         format!("\n{:-<80}\n{}\n\n{text}\n", "", names.join("\n"))
     };
-    Ok(HEADER.to_owned() + &users.into_iter().map(part).collect::<String>())
+    Ok(HEADER.to_owned() + &crates_by_licence.into_iter().map(part).collect::<String>())
 }
 
-fn texts(package: &Path) -> anyhow::Result<Vec<String>> {
+fn read_licence_texts(package: &Path) -> anyhow::Result<Vec<String>> {
     let is_licence = |entry: &fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().to_uppercase();
         ["COPYING", "COPYRIGHT", "LICEN", "NOTICE"].iter().any(|start| name.starts_with(start))

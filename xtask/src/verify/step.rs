@@ -88,9 +88,9 @@ impl VerifyStep {
                 &package::PackageOptions { try_out: true, try_systemd: all },
             ),
             Self::Fuzz => fuzz::run_briefly(root).map(CheckOutcome::passed_if),
-            Self::Kills => lab::kills(root).map(CheckOutcome::passed_if),
-            Self::Seeds if all => lab::all_seeds(root).map(CheckOutcome::passed_if),
-            Self::Seeds => lab::first_seeds(root).map(CheckOutcome::passed_if),
+            Self::Kills => lab::replay_mutant_kills(root).map(CheckOutcome::passed_if),
+            Self::Seeds if all => lab::run_all_seeds(root).map(CheckOutcome::passed_if),
+            Self::Seeds => lab::run_first_seeds(root).map(CheckOutcome::passed_if),
             Self::Takeover => takeover::run(root),
             Self::Events => {
                 torture_events::run_briefly(root, &synod()?).map(CheckOutcome::passed_if)

@@ -60,8 +60,9 @@ async fn handle_connection(mut stream: TcpStream, deliveries: Arc<DeliveryLatenc
     let mut bytes = Vec::new();
     loop {
         while let Some((body, len)) = parse_request(&bytes) {
-            if let Some(sent) = body {
-                let latency = deliveries.start.elapsed().saturating_sub(Duration::from_nanos(sent));
+            if let Some(published_ns) = body {
+                let latency =
+                    deliveries.start.elapsed().saturating_sub(Duration::from_nanos(published_ns));
                 deliveries.latencies.lock().expect("mutex poisoned").push(latency);
                 deliveries.delivered.notify_one();
             }

@@ -3,7 +3,8 @@
 use crate::BODY_LEN;
 use crate::connection::BufferedConnection;
 
-const CREATE: &str = r#"{"name":"events","subjects":["events"],"storage":"file","discard":"old"}"#;
+const STREAM_CONFIG: &str =
+    r#"{"name":"events","subjects":["events"],"storage":"file","discard":"old"}"#;
 
 pub(crate) struct NatsClient {
     connection: BufferedConnection,
@@ -19,12 +20,12 @@ impl NatsClient {
         let inbox = format!("_INBOX.{}.{index}", std::process::id());
         let hello = r#"CONNECT {"verbose":false,"pedantic":false,"protocol":1}"#;
         connection.send(format!("{hello}\r\nSUB {inbox} 1\r\n").as_bytes()).await;
-        let publish = message("events", &inbox, &"x".repeat(BODY_LEN));
-        Self { connection, inbox, publish_frame: publish }
+        let publish_frame = message("events", &inbox, &"x".repeat(BODY_LEN));
+        Self { connection, inbox, publish_frame }
     }
 
     pub(crate) async fn create_stream(&mut self) {
-        let create = message("$JS.API.STREAM.CREATE.events", &self.inbox, CREATE);
+        let create = message("$JS.API.STREAM.CREATE.events", &self.inbox, STREAM_CONFIG);
         self.connection.send(&create).await;
         self.read_response().await;
     }

@@ -14,8 +14,8 @@ pub(crate) struct RedisClient {
 impl RedisClient {
     pub(crate) async fn open(address: &str) -> Self {
         let body = "x".repeat(BODY_LEN);
-        let add = command(&["XADD", "events", "*", "body", &body]);
-        Self { connection: BufferedConnection::open(address).await, xadd_command: add }
+        let xadd_command = command(&["XADD", "events", "*", "body", &body]);
+        Self { connection: BufferedConnection::open(address).await, xadd_command }
     }
 
     pub(crate) async fn publish(&mut self) {
@@ -25,15 +25,15 @@ impl RedisClient {
     }
 
     pub(crate) async fn replay(&mut self, count: usize) -> usize {
-        let (mut read, mut from) = (0, "-".to_owned());
-        while read < count {
-            let page = PAGE_SIZE.min(count - read).to_string();
+        let (mut events_read, mut from) = (0, "-".to_owned());
+        while events_read < count {
+            let page = PAGE_SIZE.min(count - events_read).to_string();
             self.connection.send(&command(&["XRANGE", "events", &from, "+", "COUNT", &page])).await;
-            let found = self.read_length(b'*').await;
-            if found == 0 {
-                return read;
+            let page_len = self.read_length(b'*').await;
+            if page_len == 0 {
+                return events_read;
             }
-            for _ in 0..found {
+            for _ in 0..page_len {
                 assert_eq!(self.read_length(b'*').await, 2, "an id and its fields");
                 self.read_length(b'$').await;
                 from = format!("({}", self.connection.read_line().await);
@@ -42,9 +42,9 @@ impl RedisClient {
                     self.connection.skip(len + 2).await;
                 }
             }
-            read += found;
+            events_read += page_len;
         }
-        read
+        events_read
     }
 
     /// Reads a RESP header that starts with `type_byte`, and returns its length.

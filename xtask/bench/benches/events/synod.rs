@@ -16,9 +16,9 @@ pub(crate) struct SynodPublisher {
 impl SynodPublisher {
     pub(crate) async fn open(address: &str, token: &str, index: usize) -> Self {
         let connection = BufferedConnection::open(address).await;
-        let head = format!("Host: {address}\r\nAuthorization: Bearer {token}\r\n");
+        let headers = format!("Host: {address}\r\nAuthorization: Bearer {token}\r\n");
         let source = format!("/publisher/{}/{index}", std::process::id());
-        Self { connection, headers: head, source, last_id: 0 }
+        Self { connection, headers, source, last_id: 0 }
     }
 
     pub(crate) async fn publish(&mut self) {
@@ -41,9 +41,9 @@ impl SynodPublisher {
     }
 
     pub(crate) async fn replay(&mut self, count: usize) -> usize {
-        let (mut read, mut after) = (0, 0);
-        while read < count {
-            let page = PAGE_SIZE.min(count - read);
+        let (mut events_read, mut after) = (0, 0);
+        while events_read < count {
+            let page = PAGE_SIZE.min(count - events_read);
             let request = format!(
                 "GET /v1/events?after={after}&limit={page} HTTP/1.1\r\n{}\r\n",
                 self.headers
@@ -51,18 +51,18 @@ impl SynodPublisher {
             self.connection.send(request.as_bytes()).await;
             let response = self.read_response().await;
             // Count the events without parsing them, as the other clients do.
-            let found = response.matches(r#""specversion""#).count();
-            if found == 0 {
-                return read;
+            let page_len = response.matches(r#""specversion""#).count();
+            if page_len == 0 {
+                return events_read;
             }
             let position =
                 response.rsplit(r#""position":"#).next().expect("response has a position");
             let digits =
                 position.find(|char: char| !char.is_ascii_digit()).unwrap_or(position.len());
             after = position[..digits].parse().expect("a position is a number");
-            read += found;
+            events_read += page_len;
         }
-        read
+        events_read
     }
 
     /// Reads the next response and returns its body.
