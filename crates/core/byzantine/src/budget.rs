@@ -1,9 +1,9 @@
-//! Limits how much one client key may read in one batch.
+//! Limits how much one client, identified by its signing key, may read in one batch.
 //!
 //! Every member executes every read, buffers its result until the batch is signed, and repeats that
-//! work on journal replay. Without a limit, a read-only key could halt the cluster permanently.
-//! Usage is computed from replicated state, so all members hit the limit at the same call. Each key
-//! has its own budget, so that one cannot exhaust another's.
+//! work on journal replay. Without a limit, a read-only client could halt the cluster permanently.
+//! Usage is computed from replicated state, so all members hit the limit at the same call. Each
+//! client has its own budget, so that one cannot exhaust another's.
 
 use alloc::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use synod_pbft::PublicKey;
 
 use crate::call::CallResult;
 
-/// A key's calls are executed until their results reach this size. The last call may exceed it.
+/// A client's calls are executed until their results reach this size. The last call may exceed it.
 const BYTES_MAX: usize = 8 << 20;
 const SCANNED_MAX: usize = 200_000;
 

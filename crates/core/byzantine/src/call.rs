@@ -20,8 +20,8 @@ pub enum PbftCall {
         origin: RequestOrigin,
         command: Command,
     },
-    /// Reads a range's events, starting at `from` or after the newest revision. Omits the first
-    /// `skip`, which earlier pages returned.
+    /// Reads a range's events, starting at `from`, or after the newest revision if that is `None`.
+    /// Omits the first `skip` events, which earlier pages returned.
     Events {
         keyspace: KeyspaceId,
         range: KeyRange,
@@ -41,7 +41,7 @@ pub enum PbftCall {
 pub enum PbftResponse {
     /// One for each call, in order.
     Results(Vec<CallResult>),
-    /// `count` members have endorsed the roster. It takes effect at `needed`.
+    /// `count` members have endorsed the roster. It takes effect once `needed` members have.
     Endorsed {
         count: u32,
         needed: u32,
@@ -67,7 +67,8 @@ pub enum CallResult {
     Stats(KeyspaceStats),
 }
 
-/// A lease's TTL and remaining time, by the agreed time.
+/// A lease's TTL and remaining time, measured on the consensus clock (the timestamps of the decided
+/// batches).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTime {
     pub lease: LeaseId,

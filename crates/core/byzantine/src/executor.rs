@@ -26,8 +26,8 @@ pub const KEYSPACE: &str = "etcd";
 const USERS_KEYSPACE: &str = "etcd-auth";
 pub const QUOTA_BYTES: u64 = 2 << 30;
 
-/// Enables all features except streams, whose record files are identified only by non-cryptographic
-/// checksums.
+/// Enables all features except streams. Their record files have only non-cryptographic checksums,
+/// so a faulty member could forge them during a state transfer.
 const FEATURE_LEVEL: u32 = 3;
 
 /// The most leases that one entry expires.
@@ -57,7 +57,7 @@ struct BatchContext<'a> {
     machine: &'a mut Machine<PbftMessage>,
     deadlines: &'a mut LeaseDeadlines,
     now: Time,
-    /// The agreed time.
+    /// The consensus clock, which is the same on all members. `now` is the local monotonic time.
     agreed_time: Time,
 }
 
@@ -101,7 +101,8 @@ impl BatchExecutor {
                 || self.bytes_since_snapshot >= snapshot_after_bytes(context.machine)
         });
         if snapshot_ledger.is_some() {
-            // Snapshots are named by their last entry, and reads create no entries.
+            // Snapshots are named by their last entry, and reads create no entries. The no-op gives
+            // this snapshot a unique name.
             context.apply_internal(Command::Noop);
             self.bytes_since_snapshot = 0;
         }
@@ -161,9 +162,9 @@ impl BatchContext<'_> {
         }
     }
 
-    /// Executes a request's calls. Once the response is too large or the key's budget is exhausted,
-    /// the remaining calls fail without being executed. The result of an executed write or event
-    /// read is always returned.
+    /// Executes a request's calls. Once the response is too large or the client's budget is
+    /// exhausted, the remaining calls fail without being executed. The result of an executed write
+    /// or event read is always returned.
     fn execute_calls(
         &mut self,
         usage: &mut ReadUsage,

@@ -1,8 +1,9 @@
 //! Stores the PBFT journal in the state machine's log.
 //!
-//! Each record is one entry, and its ticket is the entry's index. A member that lost a record could
-//! contradict its own vote, so corruption is never repaired. Each entry also stores the first
-//! ticket still needed, which lets recovery distinguish compacted segments from missing ones.
+//! Each record is one entry, and its ticket (write sequence number) is the entry's index. A member
+//! that lost a record could contradict its own vote, so corruption is never repaired. Each entry
+//! also stores the first ticket still needed, which lets recovery distinguish compacted segments
+//! from missing ones.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,8 +19,8 @@ pub(crate) struct JournalLog {
     first_needed: Ticket,
     /// The value of `first_needed` in the newest durable entry.
     durable_first_needed: Ticket,
-    /// Log batches that are not yet durable, as (batch ticket, last record, that record's
-    /// `first_needed`).
+    /// Log writes that are not yet durable, as (the write's disk job ticket, its last record's
+    /// ticket, that record's `first_needed`). Disk jobs and records are numbered separately.
     pending_writes: VecDeque<(Ticket, Ticket, Ticket)>,
 }
 
@@ -88,7 +89,8 @@ impl JournalLog {
         self.first_needed = self.first_needed.max(before);
     }
 
-    /// Marks a log batch as durable. Returns the last record that became durable, if any.
+    /// Marks the log writes up to `write_job` as durable. Returns the last record that became
+    /// durable, if any.
     pub(crate) fn on_durable(&mut self, write_job: Ticket) -> Option<Ticket> {
         let mut newest = None;
         while let Some((_, ticket, first_needed)) =

@@ -1,9 +1,9 @@
-//! Lease deadlines in agreed time.
+//! Lease deadlines, measured in *agreed time*: the timestamps of the decided batches.
 //!
 //! Under Raft the leader's timers expire leases, and renewals are not logged. Under PBFT no single
-//! member is trusted. So renewals are ordered, deadlines are replicated state, and a lease expires
-//! in the first batch whose time reaches its deadline. A faulty primary can shift the expiry by the
-//! clock skew that backups tolerate.
+//! member is trusted. So renewals go through consensus, deadlines are replicated state, and a lease
+//! expires in the first batch whose time reaches its deadline. A faulty primary can shift the
+//! expiry by the clock skew that backups tolerate.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -12,8 +12,8 @@
 //! | leases expire by | the leader's timers | the agreed time (`leases`) |
 //! | a snapshot is taken | at any time | at the same checkpoints on all members (`metadata`) |
 //!
-//! A member's fronts have no key. The member signs their requests, acting as one more client
-//! (`local_client`).
+//! Requests that arrive through a member's fronts, such as the etcd API, are unsigned. The member
+//! signs their requests, acting as one more client (`local_client`).
 
 #![no_std]
 

@@ -1,4 +1,4 @@
-//! The member as a client of its own cluster, on behalf of fronts whose users have no keys.
+//! The member as a client of its own cluster, on behalf of fronts whose users have no signing keys.
 //!
 //! Like any client it has one request in flight, and batches calls for the next one meanwhile. A
 //! linearizable read adds no call: it waits for the next request, and is served from this member's
@@ -212,8 +212,8 @@ impl LocalClient {
         }
     }
 
-    /// Fails the operations older than `timeout`. Sent writes get an unknown outcome, and all
-    /// others get `unsent`.
+    /// Fails the operations older than `timeout`. A write that was already sent may still take
+    /// effect, so it gets `Error::Unknown`. All others get `no_effect_error`.
     pub(crate) fn expire(
         &mut self,
         now: Time,

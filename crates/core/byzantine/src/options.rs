@@ -15,7 +15,7 @@ pub struct PbftReplicaOptions {
 
 impl Default for PbftReplicaOptions {
     fn default() -> Self {
-        // The batches since the older of two snapshots stay in memory.
+        // Snapshot often, because all batches since the second-newest snapshot stay in memory.
         let machine =
             synod_machine::MachineOptions { snapshot_after_bytes: 16 << 20, ..Default::default() };
         Self {

@@ -39,8 +39,8 @@ pub struct PbftReplica {
     local_client: LocalClient,
     /// Set while the replica is not yet ready for the next batch.
     pause: Option<ExecutionPause>,
-    /// Whether to fail the waiters of dropped requests, once the protocol has processed the newest
-    /// requests.
+    /// Whether the next flush must fail the waiters of dropped requests. This runs after the
+    /// protocol has queued the newest requests, which would otherwise look dropped.
     is_sweep_due: bool,
     report: RecoveryReport,
     outputs: Vec<PbftReplicaOutput>,
@@ -160,8 +160,8 @@ impl PbftReplica {
         self.machine.keyspaces()
     }
 
-    /// Returns whether no local request is pending and all appended records are durable. Signing
-    /// clients are not counted, since other members can serve them.
+    /// Returns whether no local request is pending and all appended records are durable. Clients
+    /// that sign their own requests are not counted, since other members can serve them.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.machine.halted().is_some()
@@ -402,7 +402,8 @@ impl PbftReplica {
                     self.remove_old_files(now);
                     offered.map(|(snapshot, _)| PbftInput::SnapshotCreated(snapshot))
                 }
-                // There are no streams, and the next snapshot replaces a corrupt one.
+                // These need no action: a PBFT store has no streams, and the next snapshot replaces
+                // a corrupt one.
                 MachineNotice::IncomingProgress { .. }
                 | MachineNotice::RecordsArrived
                 | MachineNotice::RecordsRead { .. }

@@ -81,7 +81,7 @@ fn forged_copy_does_not_affect_real_request() {
     let mut cluster = ReplicaCluster::new();
     let request = cluster.request_with_calls(WRITER, &[put("a", "1")]);
     let mut bytes = encode_to_vec(&request);
-    *bytes.last_mut().expect("it ends with its signature") ^= 1;
+    *bytes.last_mut().expect("a request ends with its signature") ^= 1;
     let forged: SignedRequest = decode_all(&bytes).expect("decode request");
     cluster.send(&request);
     cluster.send(&forged);
@@ -124,6 +124,7 @@ fn without_quorum_write_is_unknown_and_read_is_busy() {
     assert_eq!(cluster.local_results[&read], Err(Error::Busy));
 }
 
+/// Each call scans 1,000 keys, so the budget of 200,000 covers 200 of the 300 calls.
 #[test]
 fn enforces_read_budget() {
     let mut cluster = ReplicaCluster::new();

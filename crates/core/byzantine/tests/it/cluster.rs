@@ -220,7 +220,7 @@ impl ReplicaCluster {
         let signed = self.signed_replies.values().flatten().flatten();
         let agreed =
             signed.filter_map(|it| replies.add(&WRITER, self.epochs.current(), it)).last()?;
-        assert_eq!(agreed.dissenters, [], "honest members sign the same");
+        assert_eq!(agreed.dissenters, [], "honest members sign the same result");
         Some(decode_all(&agreed.result).expect("members sign responses"))
     }
 
@@ -294,7 +294,7 @@ impl ReplicaCluster {
         for _ in 0..steps {
             let Some((member, work)) = self.work.pop_front() else { return };
             let Some(replica) = self.running.get_mut(&member) else { continue };
-            let disk = self.disks.get_mut(&member).expect("it has a disk");
+            let disk = self.disks.get_mut(&member).expect("the member has a disk");
             let input = match work {
                 QueuedWork::Input(input) => input,
                 QueuedWork::Job(DiskJob { lane, ticket, ops }) => {

@@ -1,4 +1,4 @@
-//! Tests that leases expire by the agreed time.
+//! Tests lease expiry, which follows the timestamps of the decided batches.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests clusters of replicas on simulated disks. The lab tests Byzantine behaviour against the
-//! protocol core.
+//! Tests clusters of replicas on simulated disks. Byzantine faults are tested separately, by the
+//! simulator.
 
 mod calls;
 mod cluster;

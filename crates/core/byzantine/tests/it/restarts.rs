@@ -66,7 +66,7 @@ fn fails_to_start_with_missing_segment() {
         let mut damaged = disk.clone();
         damaged.lose_file(segment);
         cluster.disks.insert(id(2), damaged);
-        let error = cluster.start(2).expect_err("its votes are gone");
+        let error = cluster.start(2).expect_err("a member that lost votes must not start");
         assert!(error.to_string().contains("synod roster set-key"), "{segment}: {error}");
     }
 }

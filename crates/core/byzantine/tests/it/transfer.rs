@@ -88,7 +88,7 @@ fn rejects_snapshot_of_different_state() {
     });
     cluster.start(4).expect("start member");
     cluster.converge();
-    assert!(*forged_chunks.borrow() > 1, "the liar's file was fetched");
+    assert!(*forged_chunks.borrow() > 1, "the forged file was fetched");
     // Had the file been kept, the member would start from it.
     let (receiver_disk, source_disk) = (&cluster.disks[&id(4)], &cluster.disks[&byzantine_member]);
     for file in
@@ -98,8 +98,8 @@ fn rejects_snapshot_of_different_state() {
     }
 }
 
-/// Replaces the file data in `message` with that of `foreign` if their positions match. Returns
-/// whether a chunk was replaced.
+/// Replaces the file data in `message` with that of `other_message` if their positions match.
+/// Returns whether a chunk was replaced.
 fn swap_file(message: &mut PbftMessage, other_message: &PbftMessage) -> bool {
     match (message, other_message) {
         (
@@ -136,8 +136,8 @@ fn added_member_fetches_state_and_votes() {
     cluster.epochs = cluster.running[&id(1)].pbft().epochs().clone();
     assert_eq!(cluster.epochs.current().roster, roster(1..=5));
     let sources = watch_chunks(&mut cluster);
-    cluster.start(5).expect("the roster lists it");
-    // Four of five make a quorum.
+    cluster.start(5).expect("start the added member");
+    // A quorum is four of five, so without member 2 the new member must vote.
     cluster.crash(2, || true);
     cluster.write_many("l");
     cluster.converge();
