@@ -40,7 +40,8 @@ impl Checkpoint {
         open.filter(|(_, open)| open.is_held || open.first_failure_ms.is_some())
     }
 
-    /// Adds to `removed` the records before `oldest` that have yet to be read, given that the driver is at `read`.
+    /// Adds to `removed` the unread records that retention has deleted: those before
+    /// `oldest_retained` that are in a backlog or after `read_position`.
     pub fn record_removed(
         &mut self,
         now_ms: u64,

@@ -85,8 +85,7 @@ impl Lanes {
     }
 
     /// Refills the lanes from the reread `records` in `(after, to]`, up to `max_tracked` per key,
-    /// and returns the newly tracked records. `read` is the delivery's read position, where every
-    /// backlog ends.
+    /// and returns the newly tracked records. Every backlog ends at `read_position`.
     pub(crate) fn catch_up(
         &mut self,
         after: Position,

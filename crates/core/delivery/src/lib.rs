@@ -2,9 +2,9 @@
 //! keys.
 //!
 //! [`Delivery`] is a state machine without I/O. Its driver reads the records that
-//! [`next_read`](Delivery::next_read) requests, sends the attempts that
-//! [`any_action`](Delivery::step) returns, and stores the [`Checkpoint`]. After a crash, the next
-//! driver resumes from the last checkpoint, so records may be redelivered but are never skipped.
+//! [`next_read`](Delivery::next_read) requests, sends the attempts that [`step`](Delivery::step)
+//! returns, and stores the [`Checkpoint`]. After a crash, the next driver resumes from the last
+//! checkpoint, so records may be redelivered but are never skipped.
 //!
 //! [`CronSchedule`] computes the times of scheduled events.
 //!
