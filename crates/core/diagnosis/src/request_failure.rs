@@ -313,7 +313,8 @@ pub(crate) fn other_errors(
 
 fn is_timeout(error_text: &str) -> bool {
     let error_text = error_text.to_ascii_lowercase();
-    // A known error, such as a database's statement timeout, is a response.
+    // An error that a rule recognizes, such as a database's statement timeout, came from the
+    // callee, so the callee did respond.
     ["timed out", "timeout", "deadline"].iter().any(|word| error_text.contains(word))
         && explain_line(&error_text).0 == FAILED
 }
