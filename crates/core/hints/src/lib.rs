@@ -71,7 +71,8 @@ fn missing_data_hint(service: &Service, commands: &[SimpleCommand]) -> Option<St
     })
 }
 
-/// Warns about a task that only installs packages: it does not rerun if they are deleted.
+/// Warns about a task that only installs packages, because it does not rerun if the packages are
+/// deleted.
 fn install_task_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     (service.kind == Kind::Task && is_install_only(commands)).then(|| {
         format!(

@@ -1,10 +1,12 @@
-//! Cycles through `synod.saga.done`, which no step of the manifest shows.
+//! Detects sagas that start each other in a loop through `synod.saga.done`. Synod publishes that
+//! event whenever a saga completes, so the loop is not visible in the steps.
 
 use synod_spec::{App, SagaAction, SagaSpec, SagaStep};
 
 const SAGA_DONE_EVENT: &str = "synod.saga.done";
 
-/// Warns if the end of every other saga starts `saga`, and `saga` starts another one.
+/// Warns if `saga` is triggered by `synod.saga.done` and starts another saga, whose completion then
+/// triggers it again.
 pub(crate) fn saga_cycle_hint(app: &App, saga: &SagaSpec) -> Option<String> {
     saga.on.as_ref().filter(|on| *on == SAGA_DONE_EVENT)?;
     let name = &saga.name;
@@ -16,6 +18,7 @@ pub(crate) fn saga_cycle_hint(app: &App, saga: &SagaSpec) -> Option<String> {
     ))
 }
 
+/// Returns whether running `saga` starts `other`: by a step, or by completing.
 fn starts(saga: &SagaSpec, other: &SagaSpec) -> bool {
     let step_starts = |step: &SagaStep| match &step.action {
         SagaAction::Publish(kind) => other.on.as_ref() == Some(kind),

@@ -91,7 +91,7 @@ fn is_known_variable(service: &Service, name: &str) -> bool {
         || service.env.contains_key(name)
 }
 
-/// Suggests a replacement for the shell syntax `found`.
+/// Suggests a replacement for `shell_syntax`, such as `~` or `$PORT`.
 fn suggest_replacement(app: &App, service: &Service, shell_syntax: &str) -> String {
     let shell = "run = [\"sh\", \"-c\", \"exec ...\"]";
     let name = if shell_syntax == "~" { Some("HOME") } else { shell_syntax.strip_prefix('$') };
