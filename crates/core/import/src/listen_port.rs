@@ -63,7 +63,8 @@ impl ListenPort {
     }
 }
 
-/// Cheaply rules out most lines, because the regex is slow.
+/// Cheaply rules out most lines, because the regex is slow. The fragments omit the first letter of
+/// `listen`, `bind` and `serve`, to match either case.
 fn may_contain_port(line: &str) -> bool {
     let has = |word| line.contains(word);
     line.contains(|c: char| c.is_ascii_digit())

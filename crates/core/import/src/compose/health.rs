@@ -27,7 +27,8 @@ pub(super) fn import(compose: &ComposeFile, node: &YamlNode, service: &mut Draft
     };
     let path =
         regex(URL).captures(&line).map(|found| found.get(2).map_or("/", |path| path.as_str()));
-    // Paths and ports are only valid in the container, and a variable may hold a secret.
+    // Reuse the command only if it has no path, port or variable: paths and ports are only valid in
+    // the container, and a variable may hold a secret.
     let has_variable = words.iter().any(|word| variables::contains_variable(word));
     let is_portable = !has_variable && !regex(r"/|\d\d").is_match(&line);
     match path.filter(|path| !path.contains('$') && !service.ports.is_empty()) {

@@ -24,6 +24,7 @@ struct ContainerHost {
     mention: Regex,
 }
 
+/// Rewrites container host names in all services, and reports the uses that can't be rewritten.
 pub(super) fn replace(
     compose: &ComposeFile,
     containers: &[Container],

@@ -49,7 +49,8 @@ impl ContainerPorts {
         }
         let sources = origin.dir.as_ref().map(|dir| compose.project.sources(dir));
         let detected_port = ListenPort::detect(&sources.unwrap_or_default());
-        // Workers share sources and Dockerfile with their server, but have a command of their own.
+        // A worker often shares its server's Dockerfile and only overrides the command, so `EXPOSE`
+        // alone does not show that it listens.
         let is_declared = first.is_some_and(|(_, location)| location != "EXPOSE");
         bind_to_loopback(service);
         let passes_port = first.is_some_and(|(port, _)| rewrite_port(*port, service))

@@ -40,7 +40,7 @@ pub(super) fn configure(
     service.dir = origin.dir.clone().unwrap_or_else(|| ".".to_owned());
     let is_project_code =
         origin.dockerfile.is_some() || BASE_IMAGES.contains(&image_name(&origin.stage.base));
-    // The command of an image that only serves files, if any, is that of its web server.
+    // Ignore the command of a proxy image: it starts the web server, not the project's code.
     let is_proxy = PROXY_IMAGES.contains(&image_name(&origin.stage.base));
     let is_unbuilt = origin.stage.copies_build && stacks.is_empty();
     let container_command = command(compose, node, &origin.stage)

@@ -40,7 +40,7 @@ pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageSt
         let Some(package) = self::package(project, member)? else { continue };
         let runner =
             ScriptRunner { tool, member: Some(path::relative(dir, member)), source_dir: member };
-        // A library's `dev` only compiles it.
+        // Skip libraries: their `dev` script only compiles them.
         let is_app = |program: &DetectedProgram| {
             program.serving_mode != ServingMode::NotDetected
                 || package["scripts"]["start"].is_string()
