@@ -64,7 +64,7 @@ pub(crate) fn check_txn(txn: &Txn, limits: &RequestLimits) -> Result<(), Error> 
 }
 
 /// Checks list lengths and keys. As in etcd, each nesting level subtracts the length of its longest
-/// list from `budget`.
+/// list from `ops_left`.
 fn check_shape(txn: &Txn, ops_left: usize, ops_max: usize, depth_left: usize) -> Result<(), Error> {
     if depth_left == 0 {
         return Err(Error::NestedTooDeep { max: NESTING_MAX });
@@ -102,7 +102,8 @@ fn check_append(append: &Append, records_max: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Most transactions write once per branch and need no sets.
+/// Returns whether the transaction could write a key twice. Most write once per branch, and skip
+/// the cost of building a `WriteSet`.
 fn needs_write_sets(txn: &Txn) -> bool {
     [&txn.then, &txn.otherwise].into_iter().any(|ops| {
         let writes = ops.iter().filter(|op| !matches!(op, Op::Append(_) | Op::Range(_))).count();

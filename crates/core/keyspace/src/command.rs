@@ -11,7 +11,7 @@ use crate::{Compare, HistoryBudget, RecordRetention, Txn};
 /// The payload of a log entry: a command with its origin and timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandRequest {
-    /// Ignored by Raft, verified by PBFT.
+    /// Used to detect duplicate requests. Only PBFT verifies its signature.
     pub origin: RequestOrigin,
     /// Wall-clock time in nanoseconds since the Unix epoch. It is part of the entry so that all
     /// members use the same value.

@@ -31,7 +31,8 @@ impl Default for KeyspacesConfig {
 
 /// The newest feature level that this release supports.
 /// [`Command::feature_level`](crate::Command::feature_level) lists each level's features. Level 5
-/// has no new command: a restored state may hold the position gaps of earlier restores.
+/// adds no command. Restoring a backup leaves a gap in record positions, and from level 5 on the
+/// state may also record the gaps of earlier restores.
 pub const FEATURE_LEVEL: u32 = 5;
 
 /// Maximum number of operations per list from feature level 2 on. Groups start with

@@ -9,7 +9,7 @@ pub(crate) const ATTACHMENT: u8 = 3;
 pub(crate) const COUNTER: u8 = 4;
 /// A keyspace: name, quota, revision, compaction revision, byte counts.
 pub(crate) const KEYSPACE: u8 = 5;
-/// The group: configuration, agreed clock, lease generation.
+/// The group: configuration, replicated clock, lease generation.
 pub(crate) const GROUP: u8 = 6;
 /// A client session.
 pub(crate) const SESSION: u8 = 7;

@@ -212,7 +212,9 @@ impl Keyspace {
         let mut advanced = false;
         for _ in 0..AUTO_COMPACT_STEP {
             let retained = self.history.next().get().saturating_sub(oldest.get());
-            // In the first release, the newest `revisions_min` revisions could exceed the capacity.
+            // Below feature level 3, the newest `revisions_min` revisions may exceed the capacity.
+            // That must stay so, or the state would differ from that of members on the first
+            // release.
             let over_capacity = feature_level >= 3 && self.history.bytes_from(oldest) > capacity;
             if retained <= 1 || !over_capacity && retained <= budget.revisions_min {
                 break;
@@ -272,7 +274,7 @@ impl Keyspace {
         self.history.floor() < limit
     }
 
-    /// Skips `by` revisions and discards the history. Every revision needs an event, so a marker
+    /// Skips `count` revisions and discards the history. Every revision needs an event, so a marker
     /// key is then written and deleted.
     pub(crate) fn skip_revisions(&mut self, count: u64, index: LogIndex, time: Time) {
         self.compact_and_trim(self.history.next());

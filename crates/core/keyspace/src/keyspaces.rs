@@ -438,10 +438,12 @@ impl Keyspaces {
         Ok(())
     }
 
-    /// Skips `by` revisions and `by` positions in every keyspace, discarding history but keeping
-    /// records. This is not a command: it prepares the state that a new cluster starts with.
+    /// Skips `count` revisions and `count` positions in every keyspace, discarding history but
+    /// keeping records. This is not a command: it prepares the state that a cluster restored from a
+    /// backup starts with, so that it reuses no revision or position that clients have seen.
     pub fn skip_revisions(&mut self, count: u64) {
-        // Members of earlier releases could not read a state with records.
+        // Skipping positions creates stream state, which releases below feature level 4 cannot
+        // read.
         let has_streams = self.config.feature_level >= 4;
         for keyspace in &mut self.keyspaces {
             keyspace.skip_revisions(count, self.applied, self.clock);

@@ -1,4 +1,5 @@
-//! Keys that keep records beyond a keyspace's [`RecordRetention`](crate::RecordRetention).
+//! Retention holds: keys that keep stream records from being dropped, even beyond the keyspace's
+//! [`RecordRetention`](crate::RecordRetention).
 //!
 //! Only the leader reads them, when it proposes to drop records. They do not affect how entries
 //! apply.

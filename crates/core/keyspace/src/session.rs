@@ -170,7 +170,8 @@ impl SessionTable {
         let reply = self.accounting.make_reply((client, sequence), index, result);
         match session.find(sequence) {
             Ok(slot) => {
-                // Only a mutant runs a request twice.
+                // Unreachable in a correct build. It handles the lab's mutants (injected bugs) that
+                // run a request twice.
                 let previous = core::mem::replace(&mut session.replies[slot], reply);
                 self.accounting.remove_reply(client, &previous);
             }

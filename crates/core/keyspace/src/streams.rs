@@ -37,14 +37,15 @@ pub(crate) struct StreamTable {
     pub(crate) heads: SnapshotMap<NameHash, StreamHead, LinearHashMap<StreamHead>>,
     pub(crate) recent: RecentRecords,
     pub(crate) retention_state: RetentionState,
-    /// The gaps before the one in `retained`, newest first. Includes only gaps that still had
-    /// recent records before them at the last restore.
+    /// The position gaps before the one in `retention_state`, newest first. Each restore from a
+    /// backup leaves a gap. Includes only gaps that still had recent records before them at the
+    /// last restore.
     pub(crate) earlier_gaps: Vec<PositionGap>,
     digest: Digest,
 }
 
 impl StreamTable {
-    /// Checks an append's condition and the quota. `planned` accumulates the bytes that the
+    /// Checks an append's condition and the quota. `planned_bytes` accumulates the bytes that the
     /// transaction appends. Duplicates are not counted, so a retry of a successful append cannot
     /// exceed the quota.
     pub(crate) fn check(&self, append: &Append, planned_bytes: &mut u64) -> Result<(), Error> {

@@ -57,7 +57,8 @@ impl SessionAccounting {
         index: LogIndex,
         result: &Result<ApplyEffects, Error>,
     ) -> CachedReply {
-        // Encode the response directly into the digest item.
+        // Encode the response directly into the digest item, to avoid encoding it twice. The five
+        // bytes are the `Some` tag and a placeholder for the length, as in `reply_digest_item`.
         let item = &mut self.scratch;
         reply_digest_header(client, sequence, index, item);
         let header_len = item.len();

@@ -25,7 +25,7 @@ pub(super) enum SnapshotRecord<'a> {
     Header(&'a GroupHeader),
     /// The keyspace's own history budget, if any.
     HistoryBudget(&'a HistoryBudget),
-    /// Starts the versions of a key, or continues them in a new chunk.
+    /// Starts the versions of a key. Release 0.1.0 repeats it when they continue in a new chunk.
     Key(&'a Bytes),
     /// The keyspace's retention state, unless it is the default.
     Retention(&'a RetentionState),

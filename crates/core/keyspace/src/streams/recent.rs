@@ -156,7 +156,7 @@ impl RecentRecords {
         self.dedup_keys.get(&dedup_key).copied().filter(|position| *position >= self.oldest())
     }
 
-    /// Returns a copy of the records after `after`, shifted forward by `by` positions.
+    /// Returns a copy of the records after `after`, shifted forward by `distance` positions.
     pub(crate) fn shifted(&self, after: Position, distance: u64) -> Self {
         let after = after.get().max(self.oldest().get() - 1);
         let mut shifted = Self::new(Position::new(after.saturating_add(distance)), self.window_len);
@@ -289,8 +289,8 @@ impl RecentRecords {
     }
 }
 
-/// Rehashes a label into a map key. Clients could choose label hashes that all fall into one
-/// bucket.
+/// Rehashes a label into a map key with SHA-256. The label hash is not cryptographic, so clients
+/// could otherwise choose labels that all fall into one bucket.
 fn label_key(label: u64) -> NameHash {
     NameHash::new(&label.to_le_bytes())
 }

@@ -117,8 +117,8 @@ impl StreamTable {
         core::iter::once(self.retention_state.gap).chain(self.earlier_gaps.iter().copied())
     }
 
-    /// Skips `by` positions. Below feature level 5 the state has one gap, so the records before the previous gap are no
-    /// longer recognized as duplicates.
+    /// Skips `count` positions after a restore from a backup. Below feature level 5 the state has
+    /// one gap, so the records before the previous gap are no longer recognized as duplicates.
     pub(crate) fn skip_positions(&mut self, keyspace: KeyspaceId, count: u64, feature_level: u32) {
         let last = self.recent.last();
         if feature_level >= 5 {
@@ -137,12 +137,14 @@ impl StreamTable {
         self.digest = self.recomputed_digest(keyspace);
     }
 
-    /// Evicts a few streams without retained records, if there are more than `max` streams. New
-    /// streams then start after the highest evicted revision, so that no stream reuses a revision.
+    /// Evicts a few streams without retained records, if there are more than `streams_max` streams.
+    /// New streams then start after the highest evicted revision, so that no stream reuses a
+    /// revision.
     pub(crate) fn evict_empty_streams(&mut self, keyspace: KeyspaceId, streams_max: usize) {
         let RetentionState { oldest, sweep_cursor: (from, below), quota_bytes, .. } =
             self.retention_state;
-        // If the quota fits no record, no stream's revision is needed again.
+        // A quota too small for any record forbids all appends, so no stream's revision is needed
+        // again and every empty stream may be evicted.
         let streams_max =
             if (1..RECORD_OVERHEAD as u64).contains(&quota_bytes) { 0 } else { streams_max };
         let in_progress = from > NameHash(0);

@@ -183,7 +183,8 @@ fn limits_ops_and_nesting() {
     assert_eq!(group.txn(nested(max + 1)), Err(Error::NestedTooDeep { max }));
 }
 
-/// E12, etcd #21432: a transaction that failed at a later operation had applied the earlier ones.
+/// Guards against etcd bug E12 (etcd #21432): a transaction that failed at a later operation had
+/// applied the earlier ones.
 #[test]
 fn rejected_op_aborts_whole_txn() {
     let mut group = TestGroup::new();

@@ -9,6 +9,7 @@ use synod_keyspace::{
     PollBudget, Put, RangeRequest, RequestOrigin, Txn, TxnResponse,
 };
 
+/// The keyspace that every group starts with.
 pub(crate) const SYNOD: KeyspaceId = KeyspaceId::new(1);
 
 pub(crate) struct TestGroup {

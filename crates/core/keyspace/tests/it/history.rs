@@ -11,7 +11,8 @@ use synod_keyspace::{
 use crate::group::{SYNOD, TestGroup, when};
 use crate::snapshot::{restore, snapshot_chunks};
 
-/// E10, etcd #18089 and #19179: a deletion was missing in watches from the compaction revision on.
+/// Guards against etcd bug E10 (etcd #18089 and #19179): a deletion was missing in watches from the
+/// compaction revision on.
 #[test]
 fn compaction_keeps_reads_and_events_at_its_revision() {
     let mut group = TestGroup::new();
@@ -167,8 +168,8 @@ fn scan_reads_its_starting_revision() {
     assert_eq!(read, Some(group.state.range(&request).expect("readable")));
 }
 
-/// E18, etcd #16659: a write was rejected for lack of space but still applied. `TestGroup` checks
-/// that each rejected request has no effect.
+/// Guards against etcd bug E18 (etcd #16659): a write was rejected for lack of space but still
+/// applied. `TestGroup` checks that each rejected request has no effect.
 #[test]
 fn full_keyspace_allows_deletes_and_compaction() {
     let mut group = TestGroup::new();
@@ -229,8 +230,8 @@ fn deletes_free_quota_immediately() {
     assert!(stats.live_bytes + stats.history_bytes <= 4_000, "{stats:?}");
 }
 
-/// E12, etcd #18667 and #18799: whether a write transaction could read a compacted revision
-/// depended on each member's local data, so the members diverged.
+/// Guards against etcd bug E12 (etcd #18667 and #18799): whether a write transaction could read a
+/// compacted revision depended on each member's local data, so the members diverged.
 #[test]
 fn held_history_does_not_affect_txn_reads() {
     let mut outcomes = Vec::new();
@@ -267,7 +268,7 @@ fn two_members(keyspace: KeyspaceId, mut action: impl FnMut(&mut TestGroup)) -> 
     groups
 }
 
-/// E18: each member checked the quota against its own disk usage.
+/// Guards against etcd bug E18: each member checked the quota against its own disk usage.
 #[test]
 fn held_history_does_not_count_toward_quota() {
     let small = KeyspaceId::new(2);
@@ -278,7 +279,8 @@ fn held_history_does_not_count_toward_quota() {
     assert_eq!(groups[0].state.digest(), groups[1].state.digest());
 }
 
-/// E18, etcd #22139: writes in nested transactions did not count toward the quota.
+/// Guards against etcd bug E18 (etcd #22139): writes in nested transactions did not count toward
+/// the quota.
 #[test]
 fn quota_covers_nested_writes() {
     let mut group = TestGroup::new();
@@ -293,7 +295,8 @@ fn quota_covers_nested_writes() {
     }
 }
 
-/// E5, etcd #20221: a watch from a future revision received earlier events.
+/// Guards against etcd bug E5 (etcd #20221): a watch from a future revision received earlier
+/// events.
 #[test]
 fn future_watch_skips_earlier_events() {
     let mut group = TestGroup::new();

@@ -40,7 +40,7 @@ fn expiry_deletes_or_detaches_keys() {
     let expected = [("gone".into(), OnExpiry::Delete), ("stays".into(), OnExpiry::Detach)];
     assert_eq!(attached, expected);
 
-    // E14, etcd #15247: the expiry of an earlier lease with the same id has no effect.
+    // The expiry of an earlier lease with the same id has no effect (etcd bug E14, #15247).
     let stale = LeaseExpiry { lease: LeaseId::new(7), generation: generation - 1 };
     let missing = LeaseExpiry { lease: LeaseId::new(8), generation };
     let applied = group.apply(Command::LeaseExpire { expired: vec![stale, missing] });

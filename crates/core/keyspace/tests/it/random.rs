@@ -395,7 +395,8 @@ impl ModelRun {
     }
 }
 
-/// Only keyspace 1 was warmed up.
+/// Adds `offset` to the command's revisions in keyspace 1, the only keyspace that got the initial
+/// puts of `ModelRun::new`.
 fn shift_command(command: &mut Command, offset: u64) {
     match command {
         Command::Compact { keyspace, revision } if keyspace.get() == 1 => {

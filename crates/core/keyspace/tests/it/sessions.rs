@@ -352,5 +352,7 @@ fn older_timestamp_does_not_shorten_session() {
     group.now = Time::ZERO + Duration::from_secs(95);
     group.apply_in_session(client, 1, counter_put()).expect("open");
     group.now = Time::ZERO + Duration::from_secs(110);
-    group.apply_in_session(client, 2, counter_put()).expect("used at 100 s by agreed time");
+    group
+        .apply_in_session(client, 2, counter_put())
+        .expect("used at 100 s on the replicated clock");
 }

@@ -79,8 +79,8 @@ fn rejects_missing_chunk() {
     assert!(restore(&twice).is_err(), "trailing chunks");
 }
 
-/// E9, etcd #17780: after a crash during compaction, the revision fell back to that of the newest
-/// remaining key, so revisions were reused.
+/// Guards against etcd bug E9 (etcd #17780): after a crash during compaction, the revision fell
+/// back to that of the newest remaining key, so revisions were reused.
 #[test]
 fn compacted_revision_is_not_reused() {
     let mut group = populated_group();
