@@ -126,8 +126,8 @@ impl Backup {
         self.keyspaces.names().map(move |(id, name)| (name, stats(id)))
     }
 
-    /// Advances every keyspace by `by` revisions, so that clients of the old cluster cannot mistake
-    /// a new change for one they have seen. Earlier revisions become unreadable.
+    /// Advances every keyspace by `count` revisions, so that clients of the old cluster cannot
+    /// mistake a new change for one they have seen. Earlier revisions become unreadable.
     pub fn skip_revisions(&mut self, count: u64) {
         self.keyspaces.skip_revisions(count);
     }

@@ -141,7 +141,8 @@ fn read_format(
     files: &[FileName],
 ) -> Result<Option<FormatFile>, MachineOpenError> {
     if !files.contains(&FileName::Format) {
-        // The ring file is meaningless without its log, so it does not count as data.
+        // The ring file holds only metadata about the log, so without a log it does not count as
+        // data.
         let is_data = |file: &&FileName| !file.is_draft() && **file != FileName::Ring;
         return match files.iter().find(is_data) {
             Some(data_file) => Err(MachineOpenError::MissingFormat { data_file: *data_file }),

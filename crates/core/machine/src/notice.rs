@@ -15,8 +15,8 @@ pub enum MachineNotice {
     /// The member cannot continue. The replica fails the protocol's pending requests, then calls
     /// [`halt`](crate::Machine::halt).
     Fatal { reason: String },
-    /// This member already has the first `held` bytes of the incoming snapshot, so the sender can
-    /// skip ahead.
+    /// This member already has the first `stored_bytes` bytes of the incoming snapshot, so the
+    /// sender can skip ahead.
     IncomingProgress { snapshot: LogPosition, stored_bytes: u64 },
     /// The transfer has finished. If `is_intact`, the snapshot is durable and can be
     /// [installed](crate::Machine::install_snapshot). Otherwise it differs from the announced one.
@@ -30,7 +30,8 @@ pub enum MachineNotice {
     RecordsRead { to: MemberId, location: RecordFileLocation, bytes: Bytes },
     /// Request the bytes of a record file from another member, starting at `location`.
     RecordsWanted { to: MemberId, location: RecordFileLocation },
-    /// It is time to propose the [drops that are due](crate::Machine::due_drops).
+    /// It is time to propose the [commands that drop old
+    /// records](crate::Machine::retention_commands).
     RetentionDue,
     /// A snapshot written by this member is durable. [Older
     /// files](crate::Machine::remove_old_files) can be removed.

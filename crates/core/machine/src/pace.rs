@@ -4,8 +4,9 @@
 //! batch. On a slow disk such a snapshot would be aborted when it holds too much history, and the
 //! log would grow forever. A snapshot is therefore prioritized if it follows an aborted one or
 //! falls behind the writes. It then never waits and syncs in larger steps, and the log is throttled
-//! whenever it uses up its headroom faster than the snapshot progresses. A snapshot that is still
-//! aborted restarts immediately, with even larger syncs.
+//! whenever it uses up its headroom faster than the snapshot progresses. The headroom is the log
+//! growth and held history allowed during one snapshot. A snapshot that is still aborted restarts
+//! immediately, with even larger syncs.
 
 /// Bytes of a snapshot between syncs. One large sync at the end would stall the log too. Larger
 /// syncs speed up the snapshot but raise the tail latency of puts: p99 was four times normal at 1

@@ -50,7 +50,8 @@ impl RetentionTimer {
 
 /// Returns the commands that drop records beyond each keyspace's retention.
 pub(crate) fn retention_commands(now: Time, state: &MachineState) -> Vec<Command> {
-    // The replicated clock does not advance without writes.
+    // The replicated clock does not advance without writes, so add the local time since it last
+    // did. Otherwise an idle store's records would never expire.
     let clock = state.keyspaces.clock() + now.since(state.clock_advanced_at);
     let due = state.keyspaces.retentions().filter_map(|(keyspace, retention, from)| {
         let hold = state.keyspaces.retention_hold(keyspace);

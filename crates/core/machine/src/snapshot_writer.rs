@@ -114,7 +114,8 @@ impl SnapshotWriter {
         self.active.as_ref().map_or(&[], |snapshot| &snapshot.records)
     }
 
-    /// Returns the limit on pending log bytes: `usual`, or less while writes are throttled.
+    /// Returns the limit on pending log bytes: `configured_max`, or less while writes are
+    /// throttled.
     pub(crate) fn pending_bytes_max(&self, configured_max: usize) -> usize {
         self.active
             .as_ref()
@@ -190,7 +191,8 @@ impl<M> SnapshotWriteContext<'_, M> {
             cursor,
             chunks: 0,
             frames: FrameTracker::default(),
-            // Overestimate the length: throttled writes would stall while any excess is written.
+            // Overestimate the length by an eighth. Throttled writes advance with the snapshot's
+            // estimated progress, so they would stall if the file outgrew the estimate.
             pace: SnapshotPace::new(self.state.keyspaces.snapshot_len() / 8 * 9),
             prior_log_growth,
             synced_bytes: 0,

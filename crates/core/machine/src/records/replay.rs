@@ -52,8 +52,8 @@ impl<'a, I: DirectoryImage> ReplayVerifier<'a, I> {
         records.on_verified(&self.dirty);
     }
 
-    /// Returns the remaining writes to `records`, and lists the files that differ between disk and
-    /// page cache.
+    /// Hands the writes that are still needed back to `records`. Returns the files that differ
+    /// between disk and page cache.
     pub(crate) fn finish(mut self, records: &mut RecordStore) -> Vec<FileName> {
         self.compare(records);
         records.unwritten = self.pending;
@@ -113,8 +113,8 @@ fn merge_writes(ops: Vec<DiskOp>) -> (MergedWrites, Vec<DiskOp>) {
     (writes, others)
 }
 
-/// Returns whether the whole file from `offset` on is on disk. A flight recording stores only one
-/// result per file.
+/// Returns whether the whole file from `offset` on is on disk. It checks all of the file at once,
+/// because a flight recording stores only one result per file and must replay the same way.
 fn is_on_disk(image: &impl DirectoryImage, file: FileName, mut offset: u64) -> bool {
     loop {
         match image.read(file, offset, COMPARE_CHUNK_BYTES) {
