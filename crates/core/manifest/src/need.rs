@@ -38,7 +38,7 @@ pub(crate) fn read_needs<'a>(
         });
         needs.push(need);
     }
-    // Skipped items have already been reported.
+    // Fail if any item was skipped. Its error has already been reported.
     (needs.len() == items.len()).then_some(needs)
 }
 

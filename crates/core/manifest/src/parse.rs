@@ -250,7 +250,7 @@ fn read_top_level_tables(reader: &ManifestReader<'_>, path: &Path, root: &TomlNo
 }
 
 fn by_name<T>(items: impl Iterator<Item = T>, name: fn(&T) -> &str) -> BTreeMap<String, T> {
-    // `collect` would compile a sort for each item type.
+    // Use `extend` to keep the binary small: `collect` would instantiate a sort for each item type.
     let mut map = BTreeMap::new();
     map.extend(items.map(|item| (name(&item).to_owned(), item)));
     map

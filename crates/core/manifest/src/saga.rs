@@ -393,8 +393,9 @@ fn has_trigger_loop(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>) -> bool
     reachable_sagas.contains(saga.name.as_str())
 }
 
-/// Returns the sagas that `saga` triggers, provided that it and its descendants only publish. A
-/// saga is never triggered by its own events.
+/// Returns the sagas that `saga` triggers, provided that it and its descendants only publish or
+/// start child sagas: any other step may end or delay a loop. A saga is never triggered by its own
+/// events.
 fn triggered_sagas<'s>(
     saga: &'s SagaSpec,
     sagas: &'s BTreeMap<String, SagaSpec>,

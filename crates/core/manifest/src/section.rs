@@ -46,7 +46,8 @@ impl<'a> ManifestSection<'a> {
         let entries = open_map(reader, node)?;
         for (index, entry) in entries.iter().enumerate() {
             check_key(reader, entry, keys);
-            // Report the later entry: if a profile causes the conflict, that is the profile's.
+            // Report the later entry. Profile entries are merged in last, so a conflict that a
+            // profile causes is reported in the profile.
             let key = keys.canonical(&entry.key);
             if keys.supported.contains(&key)
                 && let Some(first) =

@@ -87,6 +87,7 @@ pub(crate) fn read_subscription(
     })
 }
 
+/// Reads an optional key. Returns `Some(None)` if it is absent, and `None` if it is invalid.
 fn read_optional<T>(
     node: Option<&TomlNode>,
     read: impl FnOnce(&TomlNode) -> Option<T>,
