@@ -1,11 +1,13 @@
 //! Checkpoints and watermarks (§4.3).
 //!
-//! Every K batches each member signs the digest of its ledger. With the same digest from a quorum,
-//! the checkpoint is *stable*: f + 1 honest members have executed that far, and can help any other
-//! member catch up. Votes up to that point can then be discarded and omitted from view changes.
+//! Every `checkpoint_period` batches, each member signs the digest of its ledger. With the same
+//! digest from a quorum, the checkpoint is *stable*: f + 1 honest members have executed that far,
+//! and can help any other member catch up. Votes up to that point can then be discarded and omitted
+//! from view changes.
 //!
-//! The stable checkpoint is the low watermark h, and a member votes only up to h + k. That keeps a
-//! faulty primary from using up the sequence numbers or the members' memory.
+//! The stable checkpoint is the low watermark h, and a member votes only up to the high watermark H
+//! = h + `window`. That keeps a faulty primary from using up the sequence numbers or the members'
+//! memory.
 
 use alloc::collections::BTreeMap;
 
@@ -32,9 +34,9 @@ pub(crate) struct Checkpoints {
     stable: Option<QuorumCertificate>,
     /// Votes between the watermarks.
     tallies: BTreeMap<Sequence, VoteTally>,
-    /// The newest checkpoint that this member has executed.
+    /// The vote for the newest checkpoint that this member has executed.
     local_checkpoint: Option<PbftVote>,
-    /// The digest of the ledger and the next roster, if the epoch ends there.
+    /// The ledger's digest and the next roster, if `local_checkpoint` ends the epoch.
     epoch_end: Option<(Hash, Roster)>,
 }
 
@@ -152,6 +154,7 @@ impl Checkpoints {
         }
     }
 
+    /// Reports an event if the stable checkpoint contradicts this member's own ledger.
     fn check_divergence(&self, context: &mut PbftContext) {
         if let (Some(own_vote), Some(stable)) = (self.local_checkpoint, &self.stable)
             && own_vote.contradicts(&stable.vote)

@@ -13,6 +13,7 @@ use crate::numbers::{Epoch, Sequence};
 use crate::roster::Roster;
 use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
+/// The roster of one epoch, with the cluster and epoch that its votes must name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committee {
     /// The cluster's identity: the digest of its first roster.

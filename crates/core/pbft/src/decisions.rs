@@ -27,7 +27,7 @@ const WINDOWS_AHEAD_MAX: u64 = 16;
 /// Maximum number of missing batches requested at a time.
 const BATCH_FETCHES_MAX: usize = 8;
 
-/// Bounded because the receiver verifies all signatures of a message in one step.
+/// Maximum number of decisions per message. The receiver verifies all their signatures in one step.
 const DECISIONS_PER_MESSAGE_MAX: usize = 128;
 
 #[derive(Debug)]

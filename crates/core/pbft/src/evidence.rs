@@ -27,7 +27,8 @@ impl Evidence {
         let Self { first, second } = self;
         let committee = epochs.get(first.vote.epoch)?;
         let phase = first.vote.phase;
-        // Different releases may encode the same state differently.
+        // Honest members can sign conflicting votes in these two phases, because different releases
+        // may encode the same state differently.
         let is_binding = phase != VotePhase::State && phase != VotePhase::Reply;
         let is_proof = is_binding
             && first.voter == second.voter

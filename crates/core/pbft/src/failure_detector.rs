@@ -9,9 +9,9 @@
 //!
 //! **The primary must keep pace** (after Clement et al., "Making Byzantine Fault Tolerant Systems
 //! Tolerate Byzantine Faults", NSDI 2009). A primary that responds just within the timeout would
-//! make the cluster useless. A backup suspects a primary for whose proposals it waits more than
-//! half of the time. A slow network does not do that, since the voting takes longer than the
-//! proposal.
+//! make the cluster useless. A backup suspects the primary if it spends more than half of its time
+//! waiting for proposals. A slow network alone does not trigger this, since the voting takes longer
+//! than the proposal.
 //!
 //! Unlike in the paper, suspicion is not binding: a member reports it in its status and keeps
 //! voting. It leaves the view only when f + 1 members want a later one. A briefly partitioned
@@ -42,7 +42,8 @@ struct PaceMonitor {
     period_start: Time,
     /// The start of the current wait, in which requests are pending but no proposal is in flight.
     waiting_since: Option<Time>,
-    /// The number of long waits that ended in this period. `waited` is their total duration.
+    /// The number of long waits that ended in this period. `long_wait_total` is their total
+    /// duration.
     long_wait_count: u32,
     long_wait_total: Duration,
     /// Whether the primary was too slow in the previous period.
@@ -58,6 +59,7 @@ impl FailureDetector {
         Backoff::new(options.timeout, options.timeout_max).delay(self.doublings)
     }
 
+    /// Doubles the timeout, and stops the timer until a quorum has also left the view.
     pub(crate) fn on_view_left(&mut self, options: &PbftOptions) {
         if self.timeout(options) < options.timeout_max {
             self.doublings = (self.doublings + 1).min(31);
@@ -74,7 +76,7 @@ impl FailureDetector {
         self.pace = PaceMonitor::new(now);
     }
 
-    /// Shortens the timeout after a fast batch. `waited` is the age of the oldest request.
+    /// Halves the timeout, down to its initial value, if a batch was executed quickly.
     pub(crate) fn on_executed(&mut self, options: &PbftOptions, oldest_request_age: Duration) {
         if oldest_request_age < self.timeout(options) / 4 {
             self.doublings = self.doublings.saturating_sub(1);
@@ -92,8 +94,8 @@ impl FailureDetector {
         self.pace.observe(now, is_waiting, 2 * options.timeout)
     }
 
-    /// Returns whether the active view's primary is too slow. `oldest` is the arrival time of the
-    /// oldest request.
+    /// Returns whether the active view's primary is too slow, or the oldest pending request has
+    /// timed out.
     pub(crate) fn suspects_primary(
         &self,
         options: &PbftOptions,
@@ -123,6 +125,8 @@ impl PaceMonitor {
         }
     }
 
+    /// Updates the wait statistics, and evaluates them at the end of each period. Returns whether a
+    /// wait has just started.
     fn observe(&mut self, now: Time, is_waiting: bool, period: Duration) -> bool {
         let finished_wait =
             self.waiting_since.take_if(|_| !is_waiting).map(|since| now.since(since));

@@ -1,4 +1,5 @@
-//! SHA-256 hashing. The store's own digest is a sum of fast hashes, which an attacker could forge.
+//! SHA-256 hashing. PBFT cannot use the store's own digest, which is a sum of fast hashes that an
+//! attacker could forge.
 //!
 //! Every hash starts with a domain separator, so that a signature is valid for only one purpose.
 

@@ -1,8 +1,9 @@
 //! Holds back outgoing votes until their journal records are durable.
 //!
 //! The paper's members never lose state. Ours can crash, and a member that forgot a vote could cast
-//! a conflicting one. So each vote has a journal record and waits here for that record's ticket.
-//! Until then the member does not count its own vote either, because a certificate could leak it.
+//! a conflicting one. So each vote has a journal record and waits here until that record's ticket
+//! (its write sequence number) is reported durable. Until then the member does not count its own
+//! vote either, because a certificate could leak it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +21,7 @@ pub(crate) struct JournalTracker {
     deferred: VecDeque<(Ticket, PbftMessage)>,
     /// The ticket of the first record for each batch.
     first_tickets: BTreeMap<Sequence, Ticket>,
-    /// Once the first ticket is durable, the records before the second can be deleted.
+    /// A scheduled compaction, as (ticket that must be durable first, first ticket to keep).
     pending_compaction: Option<(Ticket, Ticket)>,
 }
 
@@ -57,7 +58,7 @@ impl JournalTracker {
     }
 
     /// Schedules deletion of the records for batches up to `sequence`. The caller has appended all
-    /// other live records again, starting at `rewritten`.
+    /// other live records again, starting at `first_rewritten`.
     pub(crate) fn schedule_compaction(&mut self, sequence: Sequence, first_rewritten: Ticket) {
         self.first_tickets = self.first_tickets.split_off(&sequence.next());
         let first_to_keep = self.first_tickets.values().copied().fold(first_rewritten, Ticket::min);

@@ -30,7 +30,7 @@ pub struct Ledger {
     sequence: Sequence,
     time: Time,
     history_hash: Hash,
-    /// The epoch of the next batch. `start` is the last batch of the previous epoch.
+    /// The epoch of the next batch. `previous_epoch_end` is the last batch of the epoch before it.
     epoch: Epoch,
     previous_epoch_end: Sequence,
     roster: Roster,
@@ -70,7 +70,7 @@ pub struct BatchExecution {
 pub enum RequestVerdict {
     /// Execute the request's commands with this access level.
     Admitted(AccessLevel),
-    /// `count` members have endorsed the roster. It takes effect at `needed`.
+    /// `count` members have endorsed the roster. It takes effect once `needed` members have.
     Endorsed {
         count: u32,
         needed: u32,
@@ -242,6 +242,8 @@ impl Ledger {
         Some(access)
     }
 
+    /// Counts a member's endorsement of `roster`, and sets `next_roster` once a quorum has endorsed
+    /// it.
     fn endorse(
         &mut self,
         key: PublicKey,

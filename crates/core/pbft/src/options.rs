@@ -5,10 +5,11 @@ use core::time::Duration;
 /// All members of a cluster must use the same options, because validation depends on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PbftOptions {
-    /// K: the number of batches between checkpoints.
+    /// The number of batches between checkpoints (K in the paper).
     pub checkpoint_period: u64,
-    /// k: how far above the stable checkpoint a member votes. At least three periods, since the
-    /// primary leaves one as slack for backups whose checkpoint becomes stable later.
+    /// The number of batches above the stable checkpoint on which a member votes (k in the paper).
+    /// At least three checkpoint periods, since the primary leaves one as slack for backups whose
+    /// checkpoint becomes stable later.
     pub window: u64,
     /// Maximum number of undecided proposals. Further requests accumulate for the next batch
     /// (§5.1).

@@ -72,7 +72,6 @@ pub(crate) struct Orderer<'a> {
 }
 
 impl OrderingState {
-    /// Returns whether a proposal of this view is undecided.
     pub(crate) fn has_proposals_in_flight(&self) -> bool {
         !self.in_flight.is_empty()
     }
@@ -182,6 +181,7 @@ impl Orderer<'_> {
         }
     }
 
+    /// Counts a prepare vote, and the primary's vote whose signature (`proposal`) it carries.
     pub(crate) fn on_prepare(&mut self, signed: SignedVote, proposal: Signature) {
         self.count_prepare(signed);
         let voter = self.primary(signed.vote.view);
@@ -241,6 +241,7 @@ impl Orderer<'_> {
         }
     }
 
+    /// Journals a pre-prepare and casts this member's prepare vote for it.
     fn accept(&mut self, proposal: SignedVote, batch: Option<RequestBatch>) {
         self.context.append_record(JournalRecord::Accepted { proposal, batch: batch.clone() });
         self.state.restore_accepted(proposal, batch);

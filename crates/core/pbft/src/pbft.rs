@@ -133,8 +133,8 @@ impl Pbft {
             if let Some(new_view) = self.views.make_new_view(&self.context) {
                 self.start_view(&new_view);
             }
-            // Wait for the peers' progress: a primary started on an empty disk by mistake would
-            // otherwise reuse sequence numbers.
+            // Propose only after the peers have reported their progress. A primary that was
+            // mistakenly started on an empty disk would otherwise reuse sequence numbers.
             if let Some(last_decided) =
                 self.peers.confirmed_executed(&self.context.committee().roster)
             {
@@ -263,7 +263,8 @@ impl Pbft {
         if self.context.committee().roster.member(from).is_some() {
             self.on_message(from, message);
         } else if let PbftMessage::Handover(handover) = message {
-            // This member may be the one that is behind.
+            // An unknown sender may belong to a newer roster. A handover carries its own proof, so
+            // accept it from any sender.
             self.on_handover(&handover);
         }
     }
@@ -418,6 +419,8 @@ impl Pbft {
         self.carry_over(new_view);
     }
 
+    /// Adopts the stable checkpoint and the proposals that `new_view` carries over from earlier
+    /// views.
     fn carry_over(&mut self, new_view: &NewView) {
         if let Some(stable) = new_view.stable() {
             self.checkpoints.adopt(&mut self.context, stable);

@@ -31,7 +31,6 @@ pub(crate) struct PeerTracker {
 struct TrackedPeer {
     status: PbftStatus,
     last_seen: Time,
-    /// The value of `status.executed` at the last tick.
     executed_at_last_tick: Sequence,
     last_resend: Option<Time>,
     fetches_this_tick: u32,
@@ -82,9 +81,9 @@ impl PeerTracker {
         peer.fetches_this_tick <= FETCHES_PER_TICK_MAX
     }
 
-    /// Resets the rate limits and picks a peer to fetch decisions from: one that was beyond
-    /// `complete` a tick ago. The choice is round-robin, since a faulty peer may claim decisions
-    /// and never send them.
+    /// Resets the rate limits and picks a peer to fetch decisions from: one that was already ahead
+    /// a tick ago. This member has all batches up to `complete_until`. The choice is round-robin,
+    /// since a faulty peer may claim decisions and never send them.
     pub(crate) fn on_tick(&mut self, complete_until: Sequence) -> Option<MemberId> {
         let later = self.peers.range((Excluded(self.fetch_source), Unbounded));
         let mut round_robin = later.chain(self.peers.range(..=self.fetch_source));
@@ -99,7 +98,7 @@ impl PeerTracker {
     }
 
     /// Returns whether `member` is the current fetch source and reports decisions beyond
-    /// `complete`.
+    /// `complete_until`.
     pub(crate) fn has_more(&self, member: MemberId, complete_until: Sequence) -> bool {
         member == self.fetch_source
             && self

@@ -30,7 +30,8 @@ pub enum JournalRecord {
     Prepared(QuorumCertificate),
     /// A stable checkpoint.
     Stable(QuorumCertificate),
-    /// Written at startup. Syncing it also makes all recovered records durable.
+    /// Written at startup and before each compaction. Syncing it also makes all recovered records
+    /// durable.
     Started,
     /// This member's own view change.
     ViewChange(ViewChange),

@@ -38,8 +38,8 @@ struct RequestContent {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftOperation {
-    /// Commands for the state machine, executed in order. An empty list only makes the sender's
-    /// member catch up and advances the agreed time.
+    /// Commands for the state machine, executed in order. An empty list only advances the agreed
+    /// time and serves as a barrier: a member that executes it has caught up.
     Commands(Vec<Bytes>),
     /// A member's approval of `roster` as the successor to the roster of `epoch`.
     Endorse { epoch: Epoch, roster: Roster },

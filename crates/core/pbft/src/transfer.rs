@@ -30,7 +30,7 @@ pub(crate) struct StateTransfer {
     /// The latest snapshots that each peer has offered, oldest first.
     offers: BTreeMap<MemberId, Vec<PbftSnapshot>>,
     fetch: Option<SnapshotFetch>,
-    /// Sources that have failed in this round.
+    /// Sources that have failed in this round. A round tries each source once.
     failed_sources: BTreeSet<MemberId>,
     /// The number of rounds in which all sources failed. Each doubles the timeout.
     failed_rounds: u32,
@@ -172,8 +172,8 @@ impl StateTransfer {
         Some((fetch.snapshot, ledger))
     }
 
-    /// Retries a chunk, abandons a slow source or starts a fetch. `complete` is the last batch
-    /// reachable without a snapshot.
+    /// Retries a chunk, abandons a slow source or starts a fetch. `complete_until` is the last
+    /// batch reachable without a snapshot.
     pub(crate) fn on_tick(&mut self, context: &mut PbftContext, complete_until: Sequence) {
         let timeout = context.options.timeout.saturating_mul(2 << self.failed_rounds.min(8));
         if let Some(fetch) = &mut self.fetch

@@ -104,8 +104,9 @@ impl NewView {
         PbftVote { phase, epoch, view, sequence: Sequence::ZERO, digest }
     }
 
-    /// Returns the pre-prepares that `view` must start with: one for each number from min-s + 1 to
-    /// max-s. The certificates in `changes` must be verified.
+    /// Returns the pre-prepares that `view` must start with: one for each sequence number above the
+    /// highest stable checkpoint (the paper's min-s), up to the highest prepared one (max-s). The
+    /// certificates in `changes` must already be verified.
     #[must_use]
     pub fn carried_over(
         committee: &Committee,
@@ -134,7 +135,7 @@ impl NewView {
         self.signed.vote.view
     }
 
-    /// Returns the highest stable checkpoint among the view changes: min-s.
+    /// Returns the highest stable checkpoint among the view changes (the paper's min-s).
     pub(crate) fn stable(&self) -> Option<&QuorumCertificate> {
         let checkpoints = self.changes.iter().filter_map(|change| change.stable.as_ref());
         checkpoints.max_by_key(|stable| stable.vote.sequence)

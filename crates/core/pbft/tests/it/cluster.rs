@@ -49,7 +49,7 @@ impl PbftTestCluster {
         lengths.max().expect("there are members")
     }
 
-    /// Runs for `for_ms`, sending a request to all members every `every_ms`.
+    /// Runs for `duration_ms`, and periodically sends a request to all members.
     pub(crate) fn run(&mut self, duration_ms: u64, request_interval_ms: u64) {
         for _ in 0..duration_ms {
             self.now_ms += 1;

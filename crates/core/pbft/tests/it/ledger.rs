@@ -89,7 +89,8 @@ fn admits_requests_only_near_agreed_time() {
     assert_eq!(member.admitted(200, &requests), [2, 3]);
     let execution = member.execute(166, &requests[..1]);
     assert_eq!((execution.time, execution.requests), (time_at_second(200), Vec::new()));
-    // No backup accepts a time that is so old, unless its own clock has been set back.
+    // A batch that is backdated by more than 34 s (twice the allowed skew plus the maximum timeout)
+    // means that the clocks were set back, so the agreed time follows it.
     assert_eq!(member.execute(165, &[]).time, time_at_second(165));
 }
 
