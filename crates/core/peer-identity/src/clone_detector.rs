@@ -5,7 +5,8 @@
 
 use alloc::collections::VecDeque;
 
-/// The number of runs remembered per member. Clones alternate many times a second.
+/// The number of runs remembered per member. A few suffice, because clones take turns connecting
+/// many times a second.
 const RUNS_MAX: usize = 8;
 
 /// Tracks the runs that have connected as one member.
@@ -86,7 +87,8 @@ mod tests {
         detector.on_connect(detector.generation(), run, run_at_address)
     }
 
-    /// The connection to the previous run may still appear open.
+    /// After a restart, the connection to the previous run may still appear open, so
+    /// `run_at_address` is stale.
     #[test]
     fn restart_is_not_a_clone() {
         let mut detector = CloneDetector::default();

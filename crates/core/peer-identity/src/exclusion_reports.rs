@@ -69,7 +69,7 @@ impl ExclusionReports {
     }
 }
 
-/// Returns the most common reason, if there are at least `needed` in total.
+/// Returns the most common reason, if there are at least `min_total` reasons of any kind.
 fn most_common(
     reasons: impl Iterator<Item = ExclusionReason>,
     min_total: usize,
@@ -98,7 +98,8 @@ mod tests {
         Some(Some(ExclusionReason::Replaced)),
     ];
 
-    /// Returns every combination of responses from `others` peers. `None` is an unreachable peer.
+    /// Returns every combination of responses from `peer_count` peers. `None` is an unreachable
+    /// peer.
     fn all_responses(
         peer_count: u32,
     ) -> impl Iterator<Item = Vec<Option<Option<ExclusionReason>>>> {

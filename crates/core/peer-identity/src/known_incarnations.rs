@@ -29,7 +29,8 @@ pub enum PeerAdmission {
 }
 
 impl KnownIncarnations {
-    /// Restores the table of `member`. `own` is used only if `known` has no entry for `member`.
+    /// Restores the table of `member`. `local_incarnation` is used only if `by_member` has no entry
+    /// for `member`.
     #[must_use]
     pub fn new(
         member: MemberId,

@@ -1,9 +1,10 @@
 //! Restricts a member whose data directory is a copy.
 //!
 //! The copy may predate the member's last vote and acknowledgement, so the member stays out of Raft
-//! until every other voter has reported. The voters' watermarks may lag, but their logs do not.
-//! Afterwards the member therefore votes only for a candidate whose log is as new as every reported
-//! log, and only in a term above every reported term.
+//! until every other voter has sent a [`ProgressReport`]. The voters' watermarks (the highest
+//! progress that they saw of this member) may miss its last acknowledgements, but their logs have
+//! those entries. Afterwards the member therefore votes only for a candidate whose log is as new as
+//! every reported log, and only in a term above every reported term.
 //!
 //! The copy's membership may also be stale, so each report lists the current voters and the removed
 //! members.
@@ -57,8 +58,8 @@ impl Probation {
         self.sole_voter_log_end
     }
 
-    /// Handles a report. Only a voter's first report raises `required`, because this member has
-    /// promised nothing since it started.
+    /// Handles a report. Only a voter's first report raises `required_progress`, because this
+    /// member has not voted or acknowledged an entry since it started.
     pub(crate) fn on_report(&mut self, from: MemberId, report: &ProgressReport) {
         self.end_as_sole_voter();
         if self.pending_voters.is_empty() {
@@ -77,6 +78,7 @@ impl Probation {
         self.pending_voters.retain(|voter| !self.resolved_members.contains(voter));
     }
 
+    /// Ends the probation if the copy is of a sole voter, and otherwise does nothing.
     pub(crate) fn end_as_sole_voter(&mut self) {
         self.is_active &= self.sole_voter_log_end.take().is_none();
     }

@@ -12,7 +12,7 @@ pub struct ProgressReport {
     /// The sender's term, and its last entry or the last entry it knows it lost. They may not be
     /// durable yet.
     pub progress: MemberProgress,
-    /// Includes the sender's own watermark.
+    /// The highest progress that the sender has seen of each member, including itself.
     pub watermarks: Vec<(MemberId, MemberProgress)>,
     /// The voters of the sender's latest membership.
     pub voters: Vec<MemberId>,
@@ -29,8 +29,8 @@ pub struct RollbackError {
 }
 
 impl ProgressReport {
-    /// Checks this report's watermark for `member` against that member's `own` report, which must
-    /// be the later one.
+    /// Checks this report's watermark for `member` against `member_report`, which that member must
+    /// have created after this report.
     ///
     /// A member that knows the watermark's index to be committed has lost nothing, even if the
     /// watermark has a later term at that index. In that case the other members rolled back, and

@@ -68,7 +68,7 @@ impl RollbackDetector {
             *member != local_member || watermark.position <= last
         };
         let mut watermarks: Vec<_> = watermarks.iter().filter(is_valid).collect();
-        // Newest first, so that `unconfirmed` tracks the newest entry.
+        // Newest first, so that `unconfirmed_entry` tracks the newest entry.
         watermarks.sort_by_key(|(_, watermark)| Reverse(watermark.position));
         watermarks
             .into_iter()
@@ -122,7 +122,8 @@ impl RollbackDetector {
             MemberProgress { term: status.term, position: status.last.max(status.lost_up_to) };
         if self.membership != *raft.membership() {
             self.membership = raft.membership().clone();
-            // A voter of release 0.1.0 never reports.
+            // End a sole voter's probation once it has other voters. It cannot wait for a report,
+            // because release 0.1.0 sends none.
             if self.membership.voters().len() > 1 {
                 self.probation.end_as_sole_voter();
                 self.is_dirty = true;
