@@ -11,8 +11,9 @@ use crate::{Desired, Exit, ExitCause, Instance, ObservedInstance};
 /// automatically. It fits a signed integer, so that clients in any language can read it.
 pub const NEVER_MS: u64 = i64::MAX as u64;
 
-/// The longest expected downtime of a machine. The time of a machine's crash is not recorded, so
-/// its downtime looks like part of an instance's run time.
+/// The longest expected downtime of a machine. The time of a crash is not recorded, so the downtime
+/// looks like run time. A lost instance must therefore run this much longer before its failure
+/// count resets.
 const MAX_DOWNTIME: Duration = Duration::from_secs(600);
 
 /// The restart state that an instance inherits from its predecessor in the slot.

@@ -1,4 +1,5 @@
-//! Tracks a service's data directories across rebuilds.
+//! Tracks a service's data directories across rebuilds. A rebuild replays all events into an empty
+//! directory.
 //!
 //! Directories are numbered. Number 0 is the path in the manifest, and the others append
 //! `.<number>` to it. During a rebuild, a second instance that gets no requests fills the next

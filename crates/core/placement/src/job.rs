@@ -37,7 +37,8 @@ pub struct CallerEnvRef {
 }
 
 impl CallerEnvRef {
-    /// Never the id of a saved environment, which is hexadecimal.
+    /// The id that stands for the daemon's own environment. It cannot collide with saved ids, which
+    /// are hexadecimal.
     const DAEMON: &str = "daemon";
 
     /// Returns a reference to the environment of whichever daemon runs on `node`.

@@ -38,7 +38,7 @@ impl PortHolder {
         holders.filter(|holder| fixed_ports.contains(&holder.number)).collect()
     }
 
-    /// Returns the ports that `service` must release so that `held` can start. The list is empty
+    /// Returns the ports that `service` must release so that `waiting` can start. The list is empty
     /// unless `holders` are the only thing blocking it.
     #[must_use]
     pub fn ports_to_release(holders: &[Self], waiting: &Instance, service: &str) -> Vec<u16> {
@@ -50,7 +50,7 @@ impl PortHolder {
         service_holders.map(|holder| holder.number).collect()
     }
 
-    /// Returns whether a port holder is among the wait reasons of `held`.
+    /// Returns whether a port holder is among the wait reasons of `waiting`.
     #[must_use]
     pub fn blocks(waiting: &Instance) -> bool {
         waiting

@@ -328,7 +328,8 @@ impl<'a> Planner<'a> {
             return wait_reasons;
         }
         if self.view.job.spec.kind == Kind::Task && slot.old.is_some() {
-            // Half a migration is worse than a late one.
+            // Let the old run finish: interrupting a task such as a migration could leave it half
+            // applied.
             let restart = format!("`synod restart {}` stops it", self.view.job.spec.name);
             wait_reasons.push(format!("the previous run has not finished; {restart}"));
             return wait_reasons;

@@ -59,7 +59,7 @@ fn any_job() -> impl Strategy<Value = Job> {
     ]
 }
 
-/// Returns a service with a data directory.
+/// Returns a service with a data directory, which can be rebuilt.
 pub(crate) fn job_with_data() -> Job {
     let mut service = job(Kind::Service, 1, None);
     service.spec.data = Some(Template { segments: vec![TemplateSegment::Literal("/data".into())] });

@@ -322,7 +322,7 @@ impl JobModel {
         }
     }
 
-    /// Advances an instance by one agent step, or makes it exit if `end` is given.
+    /// Advances an instance by one agent step, or makes it exit if `exit` is given.
     pub(crate) fn step_agent(&mut self, id: &str, exit: Option<SimulatedExit>) {
         let Some(instance) = self.instances.get(id).filter(|i| self.uses_capacity(i)) else {
             return;

@@ -81,8 +81,8 @@ fn is_first_run(app: &AppModel, job: &Job, slot: u32) -> bool {
     !app.has_run.contains(&(job.version.clone(), job.restart_nonce, slot))
 }
 
-/// Returns whether every slot of every dependency is ready or done. If `is_new`, only the
-/// dependency's current version counts.
+/// Returns whether every slot of every dependency is ready or done. For the first run of a version,
+/// only the dependency's current version counts.
 pub(super) fn needs_met(app: &AppModel, job: &Job, first_run: bool) -> bool {
     job.spec.needs.iter().all(|need| {
         let Some(needed) = app.jobs.get(need.service.as_str()) else { return false };
