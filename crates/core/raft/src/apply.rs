@@ -52,7 +52,7 @@ impl ApplyWindow {
         true
     }
 
-    /// Returns the next entries up to `until`, unless too many bytes are in flight.
+    /// Returns the next entries up to `last_index`, unless too many bytes are in flight.
     pub(crate) fn next_batch(
         &mut self,
         last_index: LogIndex,

@@ -65,7 +65,7 @@ impl DurabilityTracker {
         self.hard_state_ticket = self.next_ticket;
     }
 
-    /// Records that the log has caught up with the entries lost to corruption.
+    /// Records that the log again holds all entries that it had lost to disk corruption.
     pub(crate) const fn on_repaired(&mut self) {
         self.is_newly_repaired = true;
     }

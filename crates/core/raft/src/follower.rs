@@ -54,7 +54,7 @@ impl FollowerHandler<'_> {
     }
 
     /// Handles a commit notification. Followers usually have the entry, so only a mismatch gets a
-    /// reply. That reply confirms no round.
+    /// reply. The reply carries round 0, so the leader does not count it toward confirming a read.
     pub(crate) fn on_committed(&mut self, last: LogPosition) {
         if last.index <= self.journal.commit() {
             return;

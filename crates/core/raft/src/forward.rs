@@ -134,8 +134,8 @@ impl ProposalQueue {
     fn first_unapplied(&self) -> (usize, u64) {
         let ForwardStream { term, assigned_count, .. } = self.stream;
         let older_count = self.submitted.partition_point(|proposal| proposal.term < term);
-        // `in_term` exceeds `count` only if a peer claims to lead a term that this member led. The
-        // proposals appended as leader then come first and have no sequence numbers.
+        // `in_term` exceeds `assigned_count` only if a peer claims to lead a term that this member
+        // led. The proposals appended as leader then come first and have no sequence numbers.
         let in_term = self.submitted.len() - older_count;
         let numbered = usize::try_from(assigned_count)
             .map_or(in_term, |assigned_count| assigned_count.min(in_term));

@@ -40,7 +40,8 @@ pub enum RaftInput {
         snapshot: LogPosition,
         /// Byte offset in the file.
         offset: u64,
-        /// Whole frames, or `None` if the file is missing or unreadable.
+        /// File content, cut at the boundaries of the snapshot format's frames. `None` if the file
+        /// is missing or unreadable.
         bytes: Option<Bytes>,
     },
     /// A local snapshot is durable, so the log up to it may be compacted.

@@ -70,7 +70,7 @@ impl MemoryLog {
             "gap in the log: {} follows {last}",
             entry.position
         );
-        assert!(entry.term() >= last.term, "terms never fall: {} behind {last}", entry.position);
+        assert!(entry.term() >= last.term, "term decreases: {} follows {last}", entry.position);
         self.bytes += entry.payload.size();
         self.entries.push_back(entry);
     }

@@ -126,7 +126,8 @@ impl ChangeHandler<'_> {
 
     fn append(&mut self, membership: Membership) -> LogPosition {
         let id = self.context.id;
-        // A sole voter needs no confirmation, so its leadership is certain up to now.
+        // A sole voter needs no heartbeats, so `confirmed_at` may be old. Refresh it, or the quorum
+        // check would depose the leader as soon as there are more voters.
         if self.journal.membership().is_only_voter(id) {
             self.leader_state.confirmed_at = self.context.now;
         }

@@ -71,8 +71,8 @@ pub enum MessageBody {
         id: u64,
         index: LogIndex,
     },
-    /// A chunk of a record file. The members' state machines exchange this and `RecordsWanted`;
-    /// Raft ignores both.
+    /// A chunk of a file of stream records, sent to repair the receiver's copy. The members' state
+    /// machines exchange this and `RecordsWanted`; Raft ignores both.
     Records {
         keyspace: KeyspaceId,
         /// The first record of the file.
@@ -104,7 +104,7 @@ pub enum MessageBody {
         offset: u64,
         /// Checksum of the bytes, seeded with the offset.
         digest: u64,
-        /// Whole frames.
+        /// File content, cut at the boundaries of the snapshot format's frames.
         bytes: Bytes,
     },
     /// The reply to `SnapshotChunk`.

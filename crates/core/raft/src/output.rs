@@ -73,7 +73,7 @@ pub struct PersistRequest {
     /// The position that precedes `entries`, if the log is truncated or reset to a snapshot.
     pub truncate_to: Option<LogPosition>,
     pub entries: Vec<LogEntry>,
-    /// Whether the log has just caught up with its lost entries, which clears
+    /// Whether the log now again holds the entries that the disk had lost, which clears
     /// [`RestoredState::lost_up_to`](crate::RestoredState::lost_up_to).
     pub is_repaired: bool,
 }

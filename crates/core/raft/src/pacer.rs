@@ -14,7 +14,8 @@ use synod_base::Time;
 
 use crate::RaftOptions;
 
-/// A 1 Mbit/s link transfers this many bytes in half the default election timeout.
+/// The initial limit on bytes in flight. A 1 Mbit/s link transfers this many in half the default
+/// election timeout.
 const INITIAL_BUDGET: usize = 64 << 10;
 const BUDGET_MIN: usize = 32 << 10;
 

@@ -55,7 +55,7 @@ impl SnapshotChunkHandler<'_> {
             mark!(RaftSnapshotUnneeded);
             return self.send_done(position, snapshot.len);
         }
-        // Without a reply, the leader assumes a slow link and backs off.
+        // Send no reply while paused, so that the leader assumes a slow link and backs off.
         if self.context.now < self.receive_state.paused_until {
             return;
         }

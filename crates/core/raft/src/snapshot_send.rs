@@ -115,7 +115,7 @@ impl SnapshotSender {
         }
     }
 
-    /// Stops reading until the stall timeout resumes the transfer.
+    /// Stops reading, by leaving `is_reading` set until the stall timeout resumes the transfer.
     pub(crate) const fn pause(&mut self) {
         self.is_reading = true;
     }

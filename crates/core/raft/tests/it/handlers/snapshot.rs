@@ -306,7 +306,7 @@ fn window_after(chunks: u64, time_per_chunk: Duration) -> u64 {
 fn snapshot_window_adapts_to_link() {
     let millis = Duration::from_millis;
     assert_eq!(window_after(2000, millis(0)), 32, "the window reaches its limit on a fast link");
-    // 256 KiB at 3 MB/s.
+    // 85 ms is the transfer time of a 256 KiB chunk at 3 MB/s.
     let slow = window_after(200, millis(85));
     assert!((2..=4).contains(&slow), "{slow} chunks on a slow link");
 }
