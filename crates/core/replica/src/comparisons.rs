@@ -19,10 +19,10 @@ pub enum ChecksumComparison {
 pub enum DivergenceDecision {
     /// No voter differs from this member, or a majority matches it.
     Serve,
-    /// A voter differs and neither side has a majority. The member keeps replicating, so that a voter that returns
-    /// can catch up and break the tie.
+    /// Stop serving clients: a voter differs and neither side has a majority. The member keeps
+    /// replicating, so that a voter that returns can catch up and break the tie.
     Suspend,
-    /// A majority of the voters differs from this member.
+    /// A majority of the voters differs from this member, so it must stop permanently.
     Stop,
 }
 
@@ -31,7 +31,8 @@ pub enum DivergenceDecision {
 pub struct PeerComparisons(BTreeMap<MemberId, ChecksumComparison>);
 
 impl PeerComparisons {
-    /// Adds the results of one round, which omits unreachable peers. `voters` includes `own` unless it is a learner.
+    /// Adds the results of one round, which omits unreachable peers, and returns the action to
+    /// take. `voters` includes `local_id` unless this member is a learner.
     pub fn decide(
         &mut self,
         local_id: MemberId,

@@ -49,7 +49,8 @@ pub(crate) struct PendingProposal {
 
 impl PendingProposals {
     /// Starts at a random token. Tokens are written to the log, so they must be unique across
-    /// members and restarts.
+    /// members and restarts. The top bit separates them from other requests' tokens, and the next
+    /// bit is clear so that counting up cannot overflow.
     pub(crate) fn new(seed: u64, last_recovered: LogIndex) -> Self {
         let first_token = 1 << 63 | Xoshiro256::new(!seed).next_u64() >> 2;
         Self {

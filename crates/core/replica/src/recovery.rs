@@ -37,7 +37,8 @@ pub(crate) fn recover(
     };
     let (mut loader, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
     let (base, snapshot) = (loader.applied(), loader.snapshot().cloned());
-    // Entries in the newest segment may turn out never to have been acknowledged.
+    // Apply committed entries after every segment but the newest, whose entries may never have been
+    // acknowledged.
     while loader.read_segment(&mut recovery)? {
         apply_committed(&mut loader, &mut recovery, id)?;
     }

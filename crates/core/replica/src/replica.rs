@@ -29,7 +29,8 @@ use crate::read::{LinearizableRead, ReadServer, WaitingReads, not_leader};
 use crate::recovery::recover;
 use crate::requests::{PendingRaftRequests, RaftRequest, to_client_error};
 
-/// Raft's log indexes equal applied indexes, so a snapshot replaces the log up to its own index.
+/// Maps a snapshot's index to the last log index that may be removed. Raft's log indexes equal
+/// applied indexes, so this is the identity.
 const LOG_COVERED_BY_SNAPSHOT: RemovableLogFn<'static> = &Some;
 
 /// The state machine of one member of a group.
@@ -348,7 +349,8 @@ impl Replica {
         let entries: Vec<LogEntry> = unapplied.collect();
         if self.can_apply() {
             let Self { machine, proposals, leases, checksums, .. } = self;
-            // An entry that can't be applied only shortens the list of revisions.
+            // Ignore errors: an entry that can't be applied only shortens the list of revisions in
+            // the halt message.
             let _ =
                 (EntryApplier { machine, proposals, leases, checksums }).apply_all(now, entries);
         }
@@ -612,7 +614,7 @@ impl Replica {
     }
 
     /// Proposes dropping old records. Only a leader does so, after it has applied all earlier
-    /// commits.
+    /// commits, which is when its lease timers start.
     fn enforce_retention(&mut self, now: Time) {
         if self.is_leader() && self.leases.is_running() {
             for command in self.machine.retention_commands(now) {
@@ -622,7 +624,7 @@ impl Replica {
     }
 
     /// Returns whether a requested snapshot can start. A new leader must first apply its log, or
-    /// the snapshot would be older than the client expects.
+    /// the snapshot would be older than the client expects. Running lease timers show that it has.
     fn is_up_to_date(&self) -> bool {
         !self.is_leader() || self.leases.is_running()
     }

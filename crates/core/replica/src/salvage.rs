@@ -21,7 +21,7 @@ use crate::replay::{apply_committed, apply_entry, decode_entry};
 /// The state after the last entry of a directory's log.
 #[derive(Debug)]
 pub struct SalvagedBackup {
-    /// Has the latest membership in the log.
+    /// The salvaged state, with the latest membership in the log.
     pub backup: Backup,
     pub report: SalvageReport,
 }

@@ -176,15 +176,16 @@ fn config() -> ProptestConfig {
 proptest! {
     #![proptest_config(config())]
 
-    /// E1, etcd #13766: the applied index was stored apart from the state, and a crash between the
-    /// two writes skipped entries. E4, etcd #14685: a crash during defragmentation did the same.
+    /// Guards against two etcd bugs. E1 (etcd #13766): the applied index was stored apart from the
+    /// state, and a crash between the two writes skipped entries. E4 (etcd #14685): a crash during
+    /// defragmentation did the same.
     #[test]
     fn acknowledged_writes_survive_any_crash(seed in any::<u64>()) {
         run(seed);
     }
 }
 
-/// Runs a short mixed workload for at most `stop` disk operations. The flag reports whether it
+/// Runs a short mixed workload for at most `ops_max` disk operations. The flag reports whether it
 /// completed.
 fn short_run(ops_max: usize) -> (ReplicaFixture, AcknowledgedResponses, bool) {
     let mut node = ReplicaFixture::new(without_snapshots());

@@ -20,6 +20,7 @@ use synod_replica::{
 };
 use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind, ModelDisk};
 
+/// The default keyspace.
 pub(crate) const SYNOD: KeyspaceId = KeyspaceId::new(1);
 
 pub(crate) const IDENTITY: StoreIdentity =

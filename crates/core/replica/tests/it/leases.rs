@@ -65,7 +65,8 @@ fn renewal_resets_timer_without_log_write() {
     assert_eq!(node.value("a").as_deref(), Some("v"));
 }
 
-/// E14, etcd #14758 and #20615: a lease was renewed while its keys were already being deleted.
+/// Guards against etcd bug E14 (etcd #14758 and #20615): a lease was renewed while its keys were
+/// already being deleted.
 #[test]
 fn rejects_renewal_of_expiring_lease() {
     let mut node = ReplicaFixture::new(small_options());

@@ -195,7 +195,7 @@ fn snapshot_without_its_records_is_corrupt() {
     assert!(matches!(error, MachineOpenError::CorruptSnapshot { .. }), "{error}");
 }
 
-/// Reads all pages of records that `pick` selects.
+/// Reads all pages of records that `selector` matches.
 pub(crate) fn read_all(
     node: &mut ReplicaFixture,
     mut selector: RecordSelector,

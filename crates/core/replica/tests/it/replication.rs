@@ -86,7 +86,7 @@ fn isolated_member_serves_only_serializable_reads() {
     assert_eq!(cluster.value(leader, "k").as_deref(), Some("new"));
 }
 
-/// E13, etcd #20418: a restarted member served reads from its stale state.
+/// Guards against etcd bug E13 (etcd #20418): a restarted member served reads from its stale state.
 #[test]
 fn restarted_member_serves_no_stale_read() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -133,8 +133,8 @@ fn follower_redirects_lease_requests() {
     assert_eq!(cluster.wait_for_response(token), Err(Error::NotLeader { leader: Some(leader) }));
 }
 
-/// E13, etcd #20418 and #21378: a leader that had been paused used old follower replies to confirm
-/// later reads, and returned stale data.
+/// Guards against etcd bug E13 (etcd #20418 and #21378): a leader that had been paused used old
+/// follower replies to confirm later reads, and returned stale data.
 #[test]
 fn paused_leader_serves_no_stale_read() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -265,7 +265,8 @@ fn concurrent_proposals_share_a_batch() {
     assert!(jobs <= 3, "{jobs} batches");
 }
 
-/// E14, etcd #17132: a lease's remaining time depended on the number of past elections.
+/// Guards against etcd bug E14 (etcd #17132): a lease's remaining time depended on the number of
+/// past elections.
 #[test]
 fn new_leader_resets_lease_ttl() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -295,8 +296,8 @@ fn new_leader_resets_lease_ttl() {
     assert_eq!(cluster.replica(new_leader).keyspaces().lease(lease), None);
 }
 
-/// E14, etcd #15247 and #16822: a leader that had been paused expired leases by its own clock,
-/// although clients had renewed them with the next leader.
+/// Guards against etcd bug E14 (etcd #15247 and #16822): a leader that had been paused expired
+/// leases by its own clock, although clients had renewed them with the next leader.
 #[test]
 fn paused_leader_does_not_expire_renewed_lease() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -340,8 +341,8 @@ fn isolated_leader_rejects_lease_renewal() {
     assert!(matches!(cluster.wait_for_response(token), Err(Error::NotLeader { .. })));
 }
 
-/// E17, etcd #19557, #20793 and #20995: the membership was kept in two places, and a promotion or a
-/// removal reached one of them only.
+/// Guards against etcd bug E17 (etcd #19557, #20793 and #20995): the membership was kept in two
+/// places, and a promotion or a removal reached one of them only.
 #[test]
 fn adds_promotes_and_removes_members() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -455,7 +456,8 @@ fn removed_member_leads_until_removal_commits() {
         cluster.start(id).expect("intact");
         assert_eq!(cluster.replica(id).raft().membership().is_joint(), id != leader);
     }
-    // The others' joint membership needs the old leader's vote, which it grants to no shorter log.
+    // The others' joint membership needs the old leader's vote, and it rejects their shorter logs.
+    // So the old leader must be elected once more and commit its own removal.
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| voters.contains(&id)));
     cluster.crash(leader);
     cluster.apply(put("k", "2"));

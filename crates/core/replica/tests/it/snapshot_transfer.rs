@@ -74,7 +74,8 @@ fn new_member_catches_up_from_snapshot() {
     assert!(cluster.replica(new_member).raft().membership().learners().contains(&new_member));
 }
 
-/// E4, etcd #20650: concurrent work during a snapshot install corrupted the data.
+/// Guards against etcd bug E4 (etcd #20650): concurrent work during a snapshot install corrupted
+/// the data.
 #[test]
 fn survives_crash_after_any_disk_job() {
     for jobs_before_crash in 0.. {
@@ -125,7 +126,8 @@ fn catches_up_after_leader_crashes_mid_transfer() {
     assert_eq!(cluster.value(lagging, "k").as_deref(), Some("new leader"));
 }
 
-/// E6, etcd #15271: a member that had caught up from a snapshot resent old events to its watchers.
+/// Guards against etcd bug E6 (etcd #15271): a member that had caught up from a snapshot resent old
+/// events to its watchers.
 #[test]
 fn watch_resumes_after_snapshot_unless_compacted() {
     for compacted in [false, true] {
@@ -218,13 +220,13 @@ fn idle_watch_resumes_at_last_applied_revision() {
     }
 }
 
-/// E11, etcd #18055: a second snapshot arrived while the first was being written. The first file
-/// was treated as a leftover, and the member crashed.
+/// Guards against etcd bug E11 (etcd #18055): a second snapshot arrived while the first was being
+/// written. The first file was treated as a leftover, and the member crashed.
 #[test]
 fn second_snapshot_supersedes_one_being_written() {
     for jobs_before_crash in 0.. {
         let (mut cluster, lagging) = cluster_with_two_unwritten_snapshots();
-        // Run `stop` more disk jobs, then cut the power.
+        // Run `jobs_before_crash` more disk jobs, then cut the power.
         cluster.stalled_disks.insert(lagging);
         for _ in 0..jobs_before_crash {
             cluster.stalled_disks.clear();
@@ -333,7 +335,7 @@ fn every_member_snapshots_as_log_grows() {
     }
     let follower = cluster.live_members().into_iter().find(|id| Some(*id) != cluster.leader());
     let follower = follower.expect("cluster has a follower");
-    // Disk lanes are independent: a stalled lane does not block the other.
+    // The follower restarts from its own snapshot and catches up.
     cluster.crash(follower);
     cluster.start(follower).expect("intact");
     cluster.converge();
@@ -379,7 +381,7 @@ fn replaces_sole_voter_with_initially_unreachable_members() {
     let token = cluster.token();
     let change = MembershipChange::Replace { voters: voters.clone() };
     cluster.enqueue(first, ReplicaInput::ChangeMembership { token, change });
-    // Long enough to step down, and to be elected again without them.
+    // Wait long enough for the leader to step down, since it cannot reach the new voters.
     cluster.run_for(Duration::from_secs(5));
     cluster.heal();
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| voters.contains(&id)));

@@ -90,7 +90,7 @@ fn rejects_compacted_start_revision() {
     assert_eq!(open_watch(&mut node, KeyRange::all(), Some(3), 1), None);
 }
 
-/// E8, etcd #17612: compaction passed a slow watcher, which got no error.
+/// Guards against etcd bug E8 (etcd #17612): compaction passed a slow watcher, which got no error.
 #[test]
 fn long_stalled_watch_fails_as_compacted() {
     let mut node = ReplicaFixture::new(small_options());

@@ -9,7 +9,8 @@ use synod_wal::{DamagePolicy, WalConfig, WalRecovery};
 
 use crate::fixture::{IDENTITY, ReplicaFixture, SYNOD, put, small_options, without_snapshots};
 
-/// E2, etcd #14370: a sole member acknowledged a write before its disk had synced.
+/// Guards against etcd bug E2 (etcd #14370): a sole member acknowledged a write before its disk had
+/// synced.
 #[test]
 fn acknowledges_write_only_when_durable() {
     let mut node = ReplicaFixture::new(small_options());
