@@ -43,7 +43,7 @@ pub enum BadRequestError {
     HostMissing,
     #[error("more than one host header")]
     HostRepeated,
-    /// `Connection` nominates a header that routes or frames the request.
+    /// `Connection` nominates (lists for removal) a header that routes or frames the request.
     #[error("the connection header nominates a header that may not be removed")]
     NominationForbidden,
     /// A header value continued on the next line (RFC 9112 §5.2).

@@ -230,7 +230,8 @@ fn body_length(
 }
 
 fn parse_content_length(digits: &[u8]) -> Result<u64, BadRequestError> {
-    // 19 digits always fit; the largest u64 means "no end" to some parsers.
+    // Any 19 digits fit in a u64. The limit also excludes `u64::MAX`, which some parsers read as an
+    // unlimited length.
     if digits.is_empty() || digits.len() > 19 || !digits.iter().all(u8::is_ascii_digit) {
         return Err(BadRequestError::ContentLengthInvalid);
     }

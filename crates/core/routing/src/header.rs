@@ -1,9 +1,9 @@
 //! Decides by name which headers are forwarded.
 //!
 //! Hop-by-hop headers apply to one connection and are removed (RFC 9110 §7.6.1). So are the headers
-//! that `Connection` nominates, with two exceptions that prevent attacks. Nominating a routing or
-//! framing header is an error. Nominating an identity header has no effect, so a client cannot make
-//! the gateway strip a header that the backend trusts.
+//! that `Connection` lists ("nominates"), with two exceptions that prevent attacks. Nominating a
+//! routing or framing header is an error. Nominating an identity header has no effect, so a client
+//! cannot make the gateway strip a header that the backend trusts.
 
 use crate::BadRequestError;
 use crate::find::find;
@@ -65,8 +65,8 @@ fn is_forwarding(name: &str) -> bool {
 
 /// Returns whether `name` consists only of letters, digits and hyphens.
 ///
-/// Proxies spell their own headers this way and pass unknown headers through. Any other spelling,
-/// which some servers treat as equivalent, therefore comes from the proxy's client.
+/// A trusted proxy spells its own forwarding headers this way, and passes unknown headers through.
+/// A spelling such as `x_forwarded_for` therefore comes from its client and must not be trusted.
 #[must_use]
 pub fn is_canonical_name(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')

@@ -3,8 +3,8 @@
 //! A request passes three stages. [`Http1Inspector`] scans the bytes of an HTTP/1.1 connection and
 //! releases only unambiguous heads ([`inspect_head`]). [`normalize`], [`RequestHost`] and
 //! [`header_rule`] canonicalize the path, host and headers. [`RouteTable`] finds the route, whose
-//! weights select a cluster, which selects an endpoint round-robin. The caller supplies random
-//! numbers and cursors, so all of this is deterministic.
+//! weights select a cluster (the instances behind one port of a service), which selects an endpoint
+//! round-robin. The caller supplies random numbers and cursors, so all of this is deterministic.
 //!
 //! [`RoutingConfig`] holds the precompiled routes and clusters. [`ErrorCause`] describes a failed
 //! request, and [`is_local_caller`] decides whether the client may see the details.

@@ -1,8 +1,9 @@
-//! Finds an initial window above 2^31-1 in the bytes of an HTTP/2 client.
+//! Detects an HTTP/2 client that sets an initial window size above 2^31-1.
 //!
 //! Such a setting is a `FLOW_CONTROL_ERROR` (RFC 9113 §6.5.2), but h2 reports it as a
-//! `PROTOCOL_ERROR`. So the check makes the setting valid, and the caller gives h2
-//! [`WindowCheck::OVERFLOW`] in place of everything after that frame.
+//! `PROTOCOL_ERROR`. So the check rewrites the setting to a valid value, and the caller replaces
+//! everything after that frame with [`WindowCheck::OVERFLOW`], for which h2 reports the required
+//! error.
 
 const PREFACE_SIZE: usize = 24;
 const HEAD_SIZE: usize = 9;
