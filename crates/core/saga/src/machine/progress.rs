@@ -25,7 +25,9 @@ impl SagaMachine {
         if waits && !entry.is_stuck() { self.overdue_at_ms() } else { None }
     }
 
-    /// Handles an "in progress" response. Calls have no timer, so that downtime alone raises no alert.
+    /// Marks a step as overdue if its service still responds "in progress" after the time limit.
+    /// Calls are checked on a response and not by a timer, so that daemon downtime alone raises no
+    /// alert.
     pub(super) fn check_progress(&mut self, now_ms: u64, step: usize) {
         let is_late = self.overdue_at_ms().is_some_and(|at_ms| at_ms <= now_ms);
         if is_late && self.plan.steps[step].kind != StepKind::Nested {
