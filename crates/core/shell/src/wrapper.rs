@@ -64,7 +64,7 @@ pub fn has_shell(words: &[String]) -> bool {
     words.iter().any(|word| SHELLS.contains(&basename(word)))
 }
 
-/// Strips shells and wrappers from `command`, and appends the remaining commands to `found`.
+/// Strips shells and wrappers from `command`, and appends the remaining commands to `commands`.
 fn unwrap_into(mut command: SimpleCommand, commands: &mut Vec<SimpleCommand>) {
     loop {
         let first = command.words.iter().position(|word| !is_assignment(word));
