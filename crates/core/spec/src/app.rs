@@ -55,7 +55,7 @@ pub struct Service {
     pub ports: Vec<Port>,
     /// Dependencies that must be met before an instance starts.
     pub needs: Vec<Need>,
-    /// The environment that is added to the caller's.
+    /// Variables added to the environment that instances inherit from `synod up`.
     pub env: BTreeMap<String, Template>,
     /// The absolute paths of env files. Later files override earlier ones, and `env` overrides them
     /// all.
@@ -146,9 +146,9 @@ pub struct Probe {
     pub action: ProbeAction,
     /// The time between checks; see also [`Health::ready_interval`].
     pub interval: Duration,
-    /// Whether the manifest explicitly sets `every` to its default. The interval then also applies
-    /// to healthy instances, as any other explicit value does. Jobs stored by the first release
-    /// lack this flag.
+    /// Whether the manifest explicitly sets `every` to its default value. An explicit interval also
+    /// applies to healthy instances, and only this flag distinguishes that case from an unset
+    /// `every`. Jobs stored by the first release lack the flag.
     pub interval_is_explicit: bool,
     pub timeout: Duration,
     /// The number of consecutive failed checks after which the probe fails.
@@ -296,8 +296,9 @@ pub struct SagaSpec {
     pub name: String,
     /// The event type that starts the saga. If `None`, only requests start it.
     pub on: Option<String>,
-    /// The time allowed to reach the pivot, or the end if there is no pivot. A saga that only
-    /// expects events is then reported as overdue, but continues.
+    /// The time allowed to reach the pivot step (see [`SagaStep::is_pivot`]), or the end if there
+    /// is no pivot. After it, a saga that only expects events is reported as overdue, but
+    /// continues.
     pub deadline: Duration,
     /// The steps, in dependency order.
     pub steps: Vec<SagaStep>,

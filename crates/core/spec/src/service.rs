@@ -24,8 +24,8 @@ impl Service {
         Some(PathBuf::from(path))
     }
 
-    /// Returns a numbered data directory of `slot`. Number 0 is the manifest's directory; rebuilds
-    /// create siblings with the suffix `.<number>`.
+    /// Returns a numbered data directory of `slot`. Number 0 is the manifest's directory. Each
+    /// rebuild of a read model creates a sibling with the suffix `.<number>`.
     #[must_use]
     pub fn numbered_data_dir(&self, slot: u32, number: u32) -> Option<PathBuf> {
         let base_dir = self.data_dir(slot)?;
@@ -59,13 +59,14 @@ impl Service {
         }
     }
 
-    /// Returns the commands that the service runs, in order. References are replaced with `x`.
+    /// Returns the commands that the service runs, in order, for static analysis. Each `${...}`
+    /// reference is replaced with the placeholder `x`.
     #[must_use]
     pub fn commands(&self) -> Vec<SimpleCommand> {
         unwrap_commands(self.run_words())
     }
 
-    /// Returns the words of `run`. References are replaced with `x`.
+    /// Returns the words of `run`, with the placeholder `x` for each `${...}` reference.
     #[must_use]
     pub fn run_words(&self) -> Vec<String> {
         self.run.iter().map(mask_references).collect()
