@@ -149,8 +149,9 @@ impl LogReplay {
         if let Some(damage) = &self.damage
             && has_header_position
         {
-            // A repair starts a new chain, and a truncation lowers the last entry. A segment that
-            // does neither proves that the damage hit no entry.
+            // The new segment continues from an entry that was read, so the damage no longer
+            // matters. A repair starts a new chain, and a truncation lowers the last entry. A
+            // segment that does neither proves that the damage hit no entry.
             if chain != 0 && header.last == self.last() {
                 if self.damage_policy == DamagePolicy::Refuse {
                     return;

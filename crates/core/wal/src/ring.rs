@@ -141,7 +141,7 @@ pub fn acknowledged_end(cluster: ClusterId, bytes: &[u8]) -> Option<(u64, u32)> 
     newest.map(|newest| (newest.segment, newest.offset))
 }
 
-/// A slot's payload. `states` and `is_verified` are stored in the frame header instead.
+/// A slot's payload. `hard_state_count` and `is_verified` are stored in the frame header instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RingSlot {
     /// Increases with each slot written.

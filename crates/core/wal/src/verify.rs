@@ -22,7 +22,8 @@ use crate::segment::SegmentBytes;
 use crate::{DiskOp, FileName};
 
 /// Marks a segment header or ring slot whose writer verified the log against the disk. These frames
-/// belong to no batch, so the flag is stored in their `batch` field. Earlier releases wrote zero.
+/// belong to no batch, so the flag is stored in their `batch_start` field. Earlier releases wrote
+/// zero.
 pub(crate) const VERIFIED: u32 = 1;
 
 /// Returns the range to verify in a segment that was read up to `end`.

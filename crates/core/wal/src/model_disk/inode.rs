@@ -201,6 +201,8 @@ impl Inode {
         self.current.set_len(self.durable.len.max(longest));
     }
 
+    /// Makes the oldest unsynced write to this range durable, once there are [`VERSIONS_MAX`] of
+    /// them.
     fn write_back_versions(&mut self, start: usize, len: usize) {
         let is_version = |pending: &PendingChange| matches!(pending, PendingChange::Sector { offset, bytes } if *offset == start && bytes.len() == len);
         // Only frequently rewritten sectors pile up, so checking recent writes is enough.
