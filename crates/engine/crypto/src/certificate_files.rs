@@ -16,7 +16,7 @@ use crate::pem::parse_certificates;
 use crate::provider::provider;
 
 /// The minimum interval between checks for changed files. The files are small, so the check runs
-/// during a handshake, but not during each one of a burst.
+/// inline in a handshake. The interval keeps a burst of handshakes from repeating it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Presents the certificate currently in the files, so that renewal needs no restart. If the files
@@ -126,7 +126,8 @@ mod tests {
         let [certificate, key, renewed_path] =
             ["certificate", "key", "new"].map(|name| directory.path().join(name));
         let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
-        // Use names of different lengths, since two writes may get the same modification time.
+        // Use host names of different lengths, so that the file size changes even if two writes get
+        // the same modification time.
         let issue = |host: &str, path: &Path| {
             let key = MemberKey::create().unwrap();
             let issued = authority.issue(MemberId::new(1), &key.request().unwrap(), &[host.into()]);

@@ -68,6 +68,8 @@ fn build_client_config(local_key: Arc<CertifiedKey>) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
+/// Pairs the public key to present with the key that signs the handshake. They differ only in
+/// tests.
 fn certified_key(presented: &PublicKey, key: &SigningKey) -> Arc<CertifiedKey> {
     let key = PrivateKeyDer::Pkcs8(key.to_pkcs8().into());
     let key = provider().key_provider.load_private_key(key).expect("every seed is a key");

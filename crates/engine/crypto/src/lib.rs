@@ -1,4 +1,4 @@
-//! Keys, certificates, tokens and hashes: the only crate that names the crypto provider.
+//! Keys, certificates, tokens and hashes: the only crate that uses the crypto provider directly.
 //!
 //! A cluster has one certificate authority, [`ClusterCa`], which issues each member a certificate
 //! that names the cluster and the member. Members authenticate each other by the CA alone and

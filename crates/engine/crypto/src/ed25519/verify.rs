@@ -1,7 +1,7 @@
 //! Single and batch signature verification.
 //!
-//! No decompressed keys are kept. The library's batch takes only their bytes, and decompresses each
-//! key once however often it occurs.
+//! Decompressed keys are not cached: the batch verifier of `ed25519_zebra` takes only compressed
+//! keys, and decompresses each distinct key once per batch.
 
 use std::convert::Infallible;
 
@@ -28,7 +28,8 @@ pub fn verify_all<'a, M: AsRef<[u8]>>(
     let Some(first) = items.next() else { return true };
     let rng = items.peek().and_then(|_| BatchRng::new());
     let mut items = std::iter::once(first).chain(items);
-    // One item gains nothing from a batch, and a batch without randomness proves nothing.
+    // Verify one by one if there is a single item, for which a batch is no faster, or if no
+    // randomness is available, without which a batch is unsound.
     let Some(rng) = rng else {
         return items.all(|(key, message, signature)| verify(key, message.as_ref(), signature));
     };
@@ -54,8 +55,8 @@ pub fn is_weak(key: &PublicKey) -> bool {
 /// The random coefficients of one batch. A signer who knew them could make two wrong signatures
 /// cancel out.
 ///
-/// They are HMACs of a counter under a fresh secret. So a batch costs one system call, and that
-/// call fails before the batch starts or not at all.
+/// They are HMACs of a counter under a fresh secret. So a batch needs one system call up front, and
+/// drawing a coefficient cannot fail.
 struct BatchRng {
     secret: [u8; 32],
     counter: u64,
