@@ -122,7 +122,8 @@ fn parse_url(url: &str) -> Option<(&str, bool)> {
     let address = rest.strip_suffix('/').unwrap_or(rest);
     let (host, port) = address.rsplit_once(':')?;
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    // To the native client, `unix:1` is the path of a socket.
+    // Reject the host `unix`, because the native client would read `unix:1` as the path of a
+    // socket.
     let is_host =
         ip(address).is_some() || !["", "unix"].contains(&host) && host.chars().all(is_name_char);
     (is_host && port.parse::<u16>().is_ok()).then_some((address, is_tls))
