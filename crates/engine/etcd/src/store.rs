@@ -203,7 +203,7 @@ impl EtcdStore {
         }
     }
 
-    /// Returns the compaction revision, or `compacted` if it cannot be determined. etcd reports it
+    /// Returns the compaction revision, or `fallback` if it cannot be determined. etcd reports it
     /// only to a watch that starts before it, so a compaction at revision 1 is never reported.
     async fn compaction_revision(&self, fallback: Revision) -> Result<Revision, Error> {
         let (sender, mut batches) = mpsc::channel(1);
@@ -356,7 +356,8 @@ impl Store for EtcdStore {
             check_range(&request.range)?;
             let start = match request.from {
                 Some(from) => from,
-                // The member that serves the watch may lag behind the newest revision.
+                // Fetch the start revision with a linearizable read, because the member that serves
+                // the watch may lag behind.
                 None => self.newest_revision().await?.next(),
             };
             let mut forwarder = self.watch_forwarder(request.range, start);

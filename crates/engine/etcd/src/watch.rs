@@ -105,7 +105,7 @@ impl WatchForwarder {
         }
     }
 
-    /// Renews the token and returns `true` if the watch may have been cancelled because of it.
+    /// Returns whether an expired token may have cancelled the watch, and renews the token if so.
     fn renew_token_if_cancelled(&self, response: &WatchResponse) -> bool {
         response.canceled && response.compact_revision == 0 && self.connection.renew_token()
     }

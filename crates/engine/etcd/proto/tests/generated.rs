@@ -44,8 +44,8 @@ fn generate(protos: &Path, out: &Path) {
         .unwrap();
 }
 
-/// Strips the descriptors' comments, and declares `WatchResponse.events` as messages instead of
-/// bytes.
+/// Strips the descriptors' comments, and declares `WatchResponse.events` as messages for the JSON
+/// API. The proto file declares them as bytes, so that watchers can share an encoded event.
 fn runtime_descriptors(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
     descriptors.file.iter_mut().for_each(|file| file.source_code_info = None);
     let messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
