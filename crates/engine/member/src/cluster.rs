@@ -131,8 +131,8 @@ impl Cluster for MemberCluster {
         Box::pin(async move {
             let result =
                 self.request_change(LeaderRequest::UpdateMember(id, peer_urls.clone())).await;
-            // A member that applies the leader's new address closes its connection before the
-            // response arrives.
+            // The response is lost if the leader's own address changed, because this member closes
+            // the old connection when it applies the update. Check the local record instead.
             if let Err(ClusterChangeError::Store(Error::Unknown { .. })) = result
                 && let Ok(roster) = MemberRoster::read(&self.store, Consistency::Serializable).await
                 && roster.records.get(&id).is_some_and(|record| record.peer_urls == peer_urls)

@@ -28,8 +28,8 @@ pub(crate) trait Core {
     /// Returns whether the core has stopped permanently.
     fn is_finished(&self) -> bool;
 
-    /// Returns how long the core thread may park, or `None` for no limit. That thread wakes by
-    /// then.
+    /// Returns how long the core thread may park, or `None` for no limit. Records the wake-up time
+    /// for [`is_due_early`](Self::is_due_early).
     fn prepare_park(&mut self) -> Option<Duration>;
 
     /// Returns whether a timer is due before the [parked](Self::prepare_park) core thread wakes.

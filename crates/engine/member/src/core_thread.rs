@@ -214,8 +214,9 @@ impl CoreThread {
                 }
                 completion
             }
-            // Halt: a removed member would serve stale values. One that lost its data, alone or
-            // together with others, would serve an empty store.
+            // `DiskFailed` is the input that halts the replica. An excluded member must halt: a
+            // removed one would serve stale values, and one that lost its data would serve an empty
+            // store.
             CoreMessage::Excluded(reason) => ReplicaInput::DiskFailed { reason },
             CoreMessage::WatchLastPosition(keyspace, responder, _permit) => {
                 let last = self.replica.keyspaces().position(keyspace);
@@ -316,7 +317,8 @@ impl CoreThread {
         self.execute_outputs(self.clock.now(), outputs);
     }
 
-    /// Updates the members' watermarks, and drops the messages that the rollback detector blocks.
+    /// Updates the rollback detector with each member's progress, and drops the outgoing messages
+    /// that it blocks.
     fn track_progress(&self, outputs: &mut ReplicaOutputs) {
         let (Some(progress_store), AnyReplica::Raft(replica)) =
             (&self.progress_store, &self.replica)

@@ -25,8 +25,8 @@ impl WriterJob {
         }
     }
 
-    /// Returns whether the job only reads or writes record files. Such a write follows every log
-    /// batch that contains records.
+    /// Returns whether the job only reads or writes the files of stream records. Such jobs are
+    /// frequent (one per log batch with records), so the writer processes their results inline.
     pub(crate) fn is_records_only(&self) -> bool {
         let is_record =
             |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Records { .. }, .. });

@@ -60,7 +60,8 @@ impl DivergenceMonitor {
             self.state().is_verified.send_replace(true);
             return std::future::pending().await;
         };
-        // A member starts from its snapshot, which may predate the divergence. The read waits for the committed log.
+        // Catch up before comparing: a member starts from its snapshot, which may predate the
+        // divergence. A linearizable read waits until the committed log is applied.
         let store = MemberStore::new(self.leader.clone());
         while MemberRoster::read(&store, Consistency::Linearizable).await.is_err() {
             sleep(RETRY_DELAY).await;

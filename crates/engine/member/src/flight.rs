@@ -1,4 +1,5 @@
-//! Saves the flight recording when the member halts.
+//! Saves the flight recording (the replica's recent inputs, which the lab can replay) when the
+//! member halts.
 
 use std::fs::File;
 use std::io::{self, Write};

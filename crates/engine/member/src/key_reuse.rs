@@ -1,7 +1,8 @@
-//! Detects a member that was started on an empty directory with a key that has voted before.
+//! Detects a PBFT member that was started on an empty directory with a key that has voted before.
 //!
-//! Such a member can contradict its forgotten votes. A peer's claim would prove nothing, but the certificates that the
-//! member receives while it catches up do: a valid signature of its key that this process did not make.
+//! Such a member can contradict its forgotten votes. A peer's claim would prove nothing. The proof
+//! is in the certificates that the member receives while it catches up: a valid signature of its
+//! key that this process did not make.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

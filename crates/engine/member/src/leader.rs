@@ -25,7 +25,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(7);
 /// Starts low, because a leadership transfer takes only one round trip.
 const BACKOFF: Backoff = Backoff::from_millis(10, 250);
 
-/// A cloneable handle that sends requests to the leader, which may be this member.
+/// A cloneable handle that sends requests to the leader, which may be this member. It also carries
+/// the local mailbox and the state that the member's other handles share.
 #[derive(Clone)]
 pub(crate) struct LeaderClient {
     pub(crate) mailbox: Mailbox,

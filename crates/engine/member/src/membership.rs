@@ -67,7 +67,8 @@ impl LeaderClient {
             check_quorum(&view, &voters.collect::<Vec<_>>())?;
         }
         if view.status.id == id {
-            // Leave the removal to the next leader, which can still write afterwards.
+            // A leader that removed itself could no longer delete its record. Transfer leadership
+            // instead; `NotLeader` makes the caller retry with the next leader.
             self.transfer_leadership(None).await?;
             return Err(ClusterChangeError::NotLeader);
         }

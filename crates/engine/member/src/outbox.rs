@@ -21,7 +21,8 @@ impl RaftOutbox {
         Self { peers, group, durable_ticket: Ticket::ZERO, held_messages: BTreeMap::new() }
     }
 
-    /// Sends a message once the batch `after` of the log is durable.
+    /// Sends a message once the log batch with the ticket (write id) `after` is durable, or at once
+    /// if `after` is `None`.
     pub(crate) fn send(&mut self, to: MemberId, message: &RaftMessage, after: Option<Ticket>) {
         let Some(peers) = &self.peers else { return };
         let frame = PeerFrame::from_value(message);

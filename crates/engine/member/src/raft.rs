@@ -15,8 +15,8 @@ pub(crate) fn write_role(replica: &Replica) -> WriteRole {
     }
 }
 
-/// Upgrades a sole voter's reads to linearizable. That costs nothing, and right after startup its
-/// state lags behind its log.
+/// Upgrades a sole voter's reads to linearizable, because right after startup its state lags behind
+/// its log. The upgrade is free, since there are no peers to contact.
 pub(crate) fn effective_consistency(
     replica: &Replica,
     requested: ReadConsistency,

@@ -36,8 +36,9 @@ pub enum RestoreError {
     NotEmpty,
 }
 
-/// The amount by which a restore advances revisions. No cluster produces this many within months,
-/// and millions of restores still fit.
+/// The amount by which a restore advances revisions, so that it reuses none that clients saw after
+/// the backup was taken. No cluster produces this many within months, and millions of restores
+/// still fit in a `u64`.
 pub const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 const HASH_CHUNK_BYTES: usize = 1 << 20;

@@ -16,10 +16,11 @@ const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(100);
 /// A faster log batch is never counted as the cause of a slow write.
 const SLOW_BATCH_THRESHOLD: Duration = Duration::from_millis(10);
 
-/// Enough for a reader that polls every few seconds.
+/// The number of slow writes kept: enough for a reader that polls every few seconds.
 const LOG_CAPACITY: usize = 64;
 
-/// This many slow batches outlast a client's timeout.
+/// The number of slow batches kept. Together they span more than a client's timeout, so a pending
+/// write's batch is still among them.
 const BATCHES_MAX: usize = 1024;
 
 /// The most recent slow writes, oldest first. Clones share them.
@@ -130,7 +131,8 @@ impl SlowWriteTracker {
                 self.slow_batches.iter().rev().filter(|_| role != WriteRole::Follower);
             batches.find(|batch| batch.number == number)
         };
-        // Only one batch is in flight at a time.
+        // Only one batch is in flight at a time, so the write was queued until the previous batch
+        // became durable.
         let disk_free_at = slow_batch(write.batch - 1)
             .map_or(write.dequeued_at, |batch| batch.durable_at.max(write.dequeued_at));
         let (sent_at, durable_at) = slow_batch(write.batch)

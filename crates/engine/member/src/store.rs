@@ -35,7 +35,8 @@ const WATCH_TASK: TaskKind = TaskKind::transient("watch");
 pub struct MemberStore {
     leader: LeaderClient,
     has_streams: bool,
-    /// Client requests are rejected while the member is suspended. Its own must still work, to track its peers.
+    /// Whether requests are rejected while the divergence monitor has suspended the member.
+    /// Internal requests must still work then, so that the member can track its peers.
     is_for_clients: bool,
 }
 

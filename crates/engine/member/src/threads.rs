@@ -21,7 +21,7 @@ pub(crate) struct MemberThreads {
 }
 
 impl MemberThreads {
-    /// Builds the core with `core` and spawns the threads. The core first executes `outputs`.
+    /// Builds the core and spawns the threads. The core first executes `outputs`.
     pub(crate) fn start(
         data_dir: &Path,
         mailbox: &Mailbox,

@@ -1,4 +1,4 @@
-//! The topics of requests between members.
+//! The topic numbers that identify the type of an RPC between members.
 
 /// A request forwarded to the leader.
 pub(crate) const LEADER: u16 = 1;

@@ -1,5 +1,7 @@
-//! Forwards watch batches from the core to a client, with one credit per free slot in the client's
-//! channel.
+//! Forwards watch batches from the core to a client.
+//!
+//! The core sends one batch per *credit*. A credit is granted only when the client's channel has a
+//! free slot, so batches never pile up for a slow client.
 
 use synod_store::{Error, WatchBatch};
 use tokio::sync::mpsc;

@@ -1,5 +1,6 @@
-//! A writer thread, which executes one lane's disk operations in order and reports their results.
-//! The snapshot writer also serves file reads, which are not latency-critical either.
+//! A writer thread, which executes the disk operations of one lane (log or snapshot) in order and
+//! reports their results. The snapshot writer also serves file reads, which are not
+//! latency-critical.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -110,7 +111,7 @@ pub(crate) struct DiskWriter {
 }
 
 impl DiskWriter {
-    /// Creates a writer that records the duration of each file sync in `syncs`.
+    /// Creates a writer that records the duration of each file sync in `sync_durations`.
     pub(crate) fn new(directory: PathBuf, sync_durations: Arc<AtomicHistogram>) -> Self {
         Self {
             directory,
@@ -144,7 +145,8 @@ impl DiskWriter {
             if let Some(file) = target {
                 self.failed_files.entry(file).or_insert(offset.filter(|_| is_record));
             }
-            // After a failed sync, the data may also be gone from the page cache.
+            // After a failed sync, the data may also be gone from the page cache. Do not report
+            // that as a full disk, which would be retried.
             let is_lost = is_record && offset.is_none() && error.raw_os_error().is_some();
             let path = target.map_or(self.directory.clone(), |file| self.path(file));
             let reason = format!("{}: {operation} failed: {error}", path.display());
@@ -173,8 +175,8 @@ impl DiskWriter {
         }
         let is_segment = matches!(name, FileName::Segment { .. });
         if is_segment && std::mem::take(&mut self.is_recovered_segment) {
-            // A sync may have failed in the previous process, so the kernel may have lost track of
-            // the unwritten blocks.
+            // Reallocate the rest of the segment: if a sync failed in the previous process, the
+            // kernel may have lost track of the unwritten blocks.
             let file = self.get_or_open(name)?;
             let metadata = file.metadata()?;
             let next_block = offset.next_multiple_of(metadata.blksize().max(1));

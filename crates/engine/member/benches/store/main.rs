@@ -23,7 +23,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const IN_FLIGHT: usize = 64;
 const PUTS: usize = 200_000;
-/// The same before and during the snapshot. The snapshot's completion is checked after each round.
+/// Rounds have the same size before and during the snapshot, so that their latencies are
+/// comparable. The snapshot's completion is checked after each round.
 const PUTS_PER_ROUND: usize = 10_000;
 const KEYS: usize = 1_000_000;
 const VALUE_LEN: usize = 256;

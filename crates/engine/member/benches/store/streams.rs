@@ -16,8 +16,8 @@ use synod_store::{
 use crate::figures::{cpu_seconds, peak_mb, print_percentiles, resident_mb};
 use crate::{IN_FLIGHT, run_child};
 
-/// The ids of the newest million records are kept in memory, so the baseline is measured after this
-/// many.
+/// The store keeps the deduplication keys of the newest million records in memory. Measuring the
+/// baseline after this many records excludes that fixed cost.
 const WARMUP_RECORDS: usize = 1 << 20;
 /// Records per transaction while filling the store.
 const BATCH: usize = 100;

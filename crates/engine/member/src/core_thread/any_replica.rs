@@ -38,6 +38,7 @@ impl AnyReplica {
         }
     }
 
+    /// Returns whether the replica has no work in flight that a shutdown must wait for.
     pub(crate) fn is_settled(&self) -> bool {
         match self {
             Self::Pbft(driver) => driver.replica().is_settled(),
@@ -57,7 +58,8 @@ impl AnyReplica {
         }
     }
 
-    /// PBFT compares states in its own checkpoints, and records nothing here.
+    /// Starts or stops recording checksums for the divergence monitor. Does nothing under PBFT,
+    /// whose checkpoints already compare states.
     pub(crate) fn record_checksums(&mut self, enabled: bool) {
         match self {
             Self::Pbft(_) => {}
@@ -89,6 +91,8 @@ impl AnyReplica {
         }
     }
 
+    /// Returns the Raft status and membership.
+    ///
     /// # Errors
     /// Fails under PBFT, which has no leader to forward requests to.
     pub(crate) fn view(&self, last_seen: &PeerActivity, now: Time) -> Result<ReplicaView, Error> {

@@ -3,7 +3,7 @@
 //! The channel is unbounded, so that disk completions never block. Each source is bounded instead:
 //!
 //! - Requests beyond [`REQUESTS_MAX`] are rejected as busy.
-//! - A watch queues one credit at a time, and one close.
+//! - A watch queues one credit (a request for its next batch) at a time, and one close.
 //! - The disk reports once per job, and only a few jobs are in flight.
 //! - Peer messages beyond [`PEER_BYTES_MAX`] are dropped, as a network may do.
 
@@ -221,7 +221,8 @@ impl Mailbox {
         *self.state.disk_full_error.lock().unwrap_or_else(PoisonError::into_inner) = failure;
     }
 
-    /// Adds a full disk to the reason. The outcome stays unknown: the write commits if space is freed.
+    /// Returns [`Error::Unknown`], whose reason also mentions the disk if it is full. The outcome
+    /// is still unknown then, because the write commits if space is freed.
     fn unknown_outcome(&self, reason: String) -> Error {
         let reason =
             match &*self.state.disk_full_error.lock().unwrap_or_else(PoisonError::into_inner) {

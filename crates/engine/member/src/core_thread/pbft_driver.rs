@@ -93,7 +93,8 @@ impl PbftDriver {
                 PbftReplicaOutput::Event(event) => self.on_event(event),
                 PbftReplicaOutput::Machine(output) => match output.without_message() {
                     Ok(output) => outputs.push(output),
-                    // The protocol tolerates lost messages, and the transport reports drops.
+                    // The output is a peer message. A failed send is ignored: the protocol
+                    // tolerates lost messages, and the transport reports drops.
                     Err((to, message)) => {
                         self.peers.send(to, self.group, PeerFrame::from_value(&message));
                     }
@@ -233,7 +234,8 @@ fn to_pbft_input(input: ReplicaInput) -> Result<PbftReplicaInput, Option<Request
             PbftReplicaInput::WatchCredit { watch, batches }
         }
         ReplicaInput::WatchOpen { token, watch, keyspace, range, from, credit } => {
-            // A watch from a given revision misses nothing on a member that is behind, and needs no batch.
+            // A watch from a given revision misses no event even if this member lags, so opening it
+            // needs no consensus round.
             let consistency =
                 from.map_or(ReadConsistency::Linearizable, |_| ReadConsistency::Serializable);
             let query =

@@ -8,7 +8,7 @@ use synod_sys::file::{Durability, replace};
 
 const FILE_NAME: &str = "diverged";
 
-/// Only the file's existence counts. Its text is for the operator.
+/// Marks the directory as diverged. Only the file's existence counts; its text is for the operator.
 pub(super) fn write(data_dir: &Path, member: MemberId) -> io::Result<()> {
     let text = reason(member) + "\n";
     replace(&data_dir.join(FILE_NAME), text.as_bytes(), Durability::Durable)

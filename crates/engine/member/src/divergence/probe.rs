@@ -22,7 +22,8 @@ pub(super) enum ProbeOutcome {
     Failed,
 }
 
-/// Waits for whichever member is behind, so the caller must set a timeout. Cancel safe.
+/// Compares checksums at the peer's applied index. Waits for whichever member is behind, so the
+/// caller must set a timeout. Cancel safe.
 pub(super) async fn compare(
     mailbox: Mailbox,
     peers: TransportHandle,

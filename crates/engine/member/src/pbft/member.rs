@@ -35,7 +35,7 @@ pub struct PbftMemberOptions {
     /// Created with owner-only access if it does not exist.
     pub data_dir: PathBuf,
     pub key: SigningKey,
-    /// The first roster, and the handovers that the operator has given.
+    /// The first roster, and any certificates of later roster changes that the operator supplied.
     pub epochs: EpochChain,
     /// The address of the peer listener.
     pub listen_peer: SocketAddr,
@@ -103,7 +103,7 @@ impl PbftMember {
         let (identity, tasks) = (replica.identity(), tasks.child());
         let (mailbox, messages) = Mailbox::new();
         let local_identity = MemberIdentity { cluster: identity.cluster, member: identity.member };
-        // The driver pins the keys of the newest roster that the journal has.
+        // Start without pinned keys: `PbftDriver::new` pins those of the newest recovered roster.
         let security = PeerSecurity::PinnedKeys { key: Arc::new(key), pins: Default::default() };
         let mut options = synod_net::TransportOptions::new(local_identity, listen_peer, security);
         options.tasks = tasks.clone();

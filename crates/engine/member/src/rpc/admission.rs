@@ -44,7 +44,8 @@ async fn admit(rpc: &RpcHandler, request: WireJoinRequest) -> Result<JoinRespons
         false => find_or_add(rpc, &store, &request).await?.member(),
     };
     let records = MemberRoster::read(&store, Consistency::Linearizable).await?.records.into_iter();
-    // A restored cluster still has the records of the old one's members.
+    // Filter the records by membership, because a restored cluster still has those of the old
+    // cluster's members.
     let members: Vec<MemberId> = rpc.leader.view().await?.membership.members().collect();
     let others = records.filter(|(id, _)| *id != member && members.contains(id));
     let addresses = others.map(|(id, record)| (id, record.peer_urls));

@@ -19,7 +19,7 @@ use crate::rpc::RpcHandler;
 use crate::store::MemberStore;
 use crate::topic;
 
-/// The receiver writes one small file.
+/// Long enough for the receiver to write and sync one small file.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Verifies and saves an authority received from a peer. Clones share their state.

@@ -36,7 +36,7 @@ impl HostInspector {
         Arc::new(Self { data_dir, segment_bytes, certificates: OnceLock::new() })
     }
 
-    /// Reads files, so it may block.
+    /// Returns the disk space and the certificates' expiry times. Reads files, so it may block.
     fn inspect(&self) -> (Option<DiskSpace>, Vec<CertificateExpiry>) {
         let disk = synod_sys::file::disk_space(&self.data_dir).map(|space| DiskSpace {
             free: space.free,
@@ -109,7 +109,7 @@ async fn peer_health(peers: &TransportHandle, member: MemberId) -> HealthCheckRe
         Err(_) => return HealthCheckResult::NoResponse,
     };
     let midpoint = u64::midpoint(sent_ms, now_ms());
-    // A later release may append fields.
+    // Allow trailing bytes, because a later release may append fields.
     let Ok(health) = MemberHealth::decode(&mut Reader::new(&bytes)) else {
         return HealthCheckResult::Unsupported;
     };

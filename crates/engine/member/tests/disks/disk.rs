@@ -1,4 +1,5 @@
-//! A disk with injectable faults: a file system image in a small tmpfs pool.
+//! A disk with injectable faults: a loop-mounted file system image. The image is stored in a small
+//! tmpfs, the *pool*, which models the backing storage of a thin-provisioned disk.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -11,9 +12,10 @@ const IMAGE_BYTES: u64 = 320 << 20;
 /// The pool's capacity beyond the image.
 const SPARE_BYTES: u64 = 16 << 20;
 
-/// The two gaps of a nearly full disk: less than a log segment at its start, and one segment at its
-/// end.
+/// The space that [`LoopDisk::fill_except_ends`] leaves at the start of the disk: less than a log
+/// segment.
 const HEAD_GAP_BYTES: u64 = 2 << 20;
+/// The space that it leaves at the end of the disk: enough for one log segment.
 const TAIL_GAP_BYTES: u64 = 6 << 20;
 /// The space that [`LoopDisk::free_head`] releases.
 const FREED_HEAD_BYTES: u64 = 16 << 20;
@@ -111,6 +113,7 @@ impl LoopDisk {
         fs::remove_file(self.ballast_path()).unwrap();
     }
 
+    /// Returns the path of the file that fills the pool.
     fn ballast_path(&self) -> PathBuf {
         self.root.path().join("ballast")
     }

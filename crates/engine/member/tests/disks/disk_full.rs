@@ -10,14 +10,15 @@ use crate::{AckedWrites, assert_recovers, options, put, runtime};
 
 const VALUE_LEN: usize = 45_000;
 
-/// A write that takes this long is blocked on disk space, for which the log waits a minute.
+/// A write that takes this long is assumed to be waiting for disk space. The log itself gives up
+/// only after a minute.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Enough for a snapshot and not for a segment.
 const FREE_BYTES: u64 = 3 << 20;
 
-/// A failing segment allocation consumes the remaining space. The snapshot that frees older
-/// segments needs that space.
+/// A failed segment allocation must not keep the remaining space, because the snapshot that frees
+/// older segments needs it.
 pub(crate) fn snapshot_frees_space_for_log(file_system: FileSystem) {
     let disk = LoopDisk::new(file_system);
     let directory = disk.path().join("data");

@@ -286,7 +286,8 @@ async fn recovers_from_full_cluster_restart() {
     .await;
 }
 
-/// The ids are unchanged, but no member remembers the previous incarnations.
+/// The members keep their ids but get new incarnations. They accept each other, because the
+/// recorded incarnations were lost too.
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstraps_again_after_all_disks_are_lost() {
     let mut cluster = InProcessCluster::new(3);
@@ -393,8 +394,8 @@ async fn removed_member_stops_permanently() {
 }
 
 impl InProcessCluster {
-    /// Corrupts the peer incarnations of a stopped member, and restores its `own` line to undo any
-    /// tombstone.
+    /// Corrupts the peer incarnations that a stopped member has recorded. Also restores `own_line`,
+    /// so that the member forgets that it was removed and can start again.
     fn forge_incarnations(&self, name: &str, own_line: &str) {
         let file = self.path(name).join("data/incarnations");
         let text = std::fs::read_to_string(&file).unwrap();
@@ -489,7 +490,8 @@ async fn copy_of_running_member_fails_to_open() {
     assert!(rejected.to_string().contains("runs already"), "{rejected}");
 }
 
-/// A single member's claims are not a majority.
+/// One member wrongly reports that its peers were replaced. They keep running, because one report
+/// is not a majority.
 #[tokio::test(flavor = "multi_thread")]
 async fn forged_incarnations_do_not_stop_peers() {
     let mut cluster = InProcessCluster::new(3);
@@ -509,8 +511,8 @@ async fn forged_incarnations_do_not_stop_peers() {
     cluster.assert_converges().await;
 }
 
-/// A tombstone whose removal was then rejected does not remove a member, nor does an addition that
-/// is not yet replicated.
+/// A tombstone (`members/removed/<id>`) can be left by a removal that was then rejected. The member
+/// must keep running while it is still in the membership.
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstone_alone_does_not_remove_member() {
     let mut cluster = InProcessCluster::new(3);
@@ -524,8 +526,8 @@ async fn tombstone_alone_does_not_remove_member() {
     assert_eq!(get_value(&cluster.store(&follower), "key").await.as_deref(), Some("value"));
 }
 
-/// E17, etcd #21694 and #21667: updating a learner's address listed it as a voter, and no member
-/// could be added while another was down.
+/// Regression test for etcd #21694 and #21667 (E17 in `etcd-bugs.md`): updating a learner's address
+/// listed it as a voter, and no member could be added while another was down.
 #[tokio::test(flavor = "multi_thread")]
 async fn adds_and_updates_learner_while_voter_is_down() {
     let cluster = InProcessCluster::partly_started(2, 3);

@@ -35,7 +35,7 @@ async fn append(member: &Member, stream: &str, body: String) {
     member.store().txn(Txn::new(vec![Op::Append(append)])).await.expect("append record");
 }
 
-/// Reads all pages, starting at `pick`.
+/// Reads all pages, starting at `selector`.
 async fn read_all(member: &Member, mut selector: RecordSelector) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {

@@ -9,7 +9,8 @@ use synod_store::{Cluster, Consistency, NewMember};
 
 use crate::support::{get_value, open, options, put};
 
-/// E17, etcd #20071 and #20896: a restored cluster kept its old members.
+/// Regression test for etcd #20071 and #20896 (E17 in `etcd-bugs.md`): a restored cluster kept its
+/// old members.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_creates_new_cluster() {
     let directory = tempfile::tempdir().unwrap();

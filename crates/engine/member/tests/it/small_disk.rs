@@ -13,7 +13,7 @@ use synod_store::{Error, SYNOD, Store};
 
 use crate::support::{get_value, put};
 
-/// Holds the disk's mount point inside the namespace.
+/// The environment variable that passes the disk's mount point to the re-executed test.
 const DISK_ENV: &str = "SYNOD_TEST_SMALL_DISK";
 
 /// The longest that a write may wait for disk space.

@@ -1,4 +1,4 @@
-//! Members that have applied different entries at the same positions.
+//! Tests the detection of members whose states differ at the same log index.
 
 use synod_member::{OpenMemberError, inspect, read_backup, restore};
 use synod_wal::FileName;
