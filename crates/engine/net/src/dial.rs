@@ -97,7 +97,8 @@ pub(crate) async fn dial(
     dial_with_topic(address, auth, hello, 0).await
 }
 
-/// Like [`dial`], but sets `topic` in the hello frame.
+/// Like [`dial`], but sets the hello frame's `topic`, by which the dialer offers the report
+/// exchange.
 pub(crate) async fn dial_with_topic(
     address: &str,
     auth: &OutboundAuth,

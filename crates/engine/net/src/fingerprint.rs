@@ -13,7 +13,7 @@ use synod_sys::file_identity::FileIdentity;
 const FILE_NAME: &str = "birthmark";
 const TEMP_FILE_NAME: &str = ".birthmark";
 
-/// The prefix of the file's content in a copy of a sole voter.
+/// Starts the file's content for [`DirectoryOrigin::SoleCopy`].
 const SOLE_COPY_PREFIX: &[u8] = b"sole copy";
 
 /// The result of checking a directory's fingerprint.
@@ -21,7 +21,8 @@ const SOLE_COPY_PREFIX: &[u8] = b"sole copy";
 pub(crate) enum DirectoryOrigin {
     /// The fingerprint does not match, or is corrupt.
     Copy,
-    /// A copy that has run as a sole voter. Holds the end of its log before that.
+    /// A copy that has run as its cluster's only voter, so no peer could confirm that it is
+    /// current. Holds the end of its log before it first ran.
     SoleCopy(LogPosition),
     Original,
     /// The directory is new, restored, or from a release without fingerprints.

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use synod_base::{ClusterId, MemberId};
 use synod_crypto::MemberIdentity;
 
-/// A running member reconnects every few seconds.
+/// A running member reconnects every few seconds, so an older entry means that it has stopped.
 const ENTRY_TTL: Duration = Duration::from_secs(10);
 
-/// More than a cluster has members.
+/// Bounds memory use, and exceeds the size of any real cluster.
 const ENTRIES_MAX: usize = 16;
 
 /// The host and last connection time of each recently seen foreign member.
@@ -23,7 +23,7 @@ const ENTRIES_MAX: usize = 16;
 pub(crate) struct ForeignMembers(Mutex<BTreeMap<(ClusterId, MemberId), (IpAddr, Instant)>>);
 
 impl ForeignMembers {
-    /// Records `peer` if it does not belong to the cluster `own`. Logs only once while it keeps
+    /// Records `peer` if it does not belong to `own_cluster`. Logs only once while it keeps
     /// reconnecting.
     pub(crate) fn on_connect(&self, own_cluster: ClusterId, peer: MemberIdentity, host: IpAddr) {
         let MemberIdentity { cluster, member } = peer;

@@ -130,7 +130,7 @@ impl PeerFrame {
         self.len += out.len() - before;
     }
 
-    /// Writes the header, which does not cover bytes appended later.
+    /// Writes the header with the payload's length and checksum. Append nothing afterwards.
     pub(crate) fn seal(&mut self, kind: PeerFrameKind, topic: u16, group: GroupId) {
         let mut fields = [VERSION, kind as u8, 0, 0, 0, 0, 0, 0];
         fields[2..4].copy_from_slice(&topic.to_le_bytes());
@@ -211,7 +211,7 @@ impl PeerFrameHeader {
             u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
         };
         let read_u64 = |offset: usize| {
-            u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight"))
+            u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
         };
         let kind = PeerFrameKind::ALL.into_iter().find(|kind| *kind as u8 == bytes[5]);
         let header = Self {

@@ -47,7 +47,8 @@ const OTHER_CLUSTER_PREFIX: &str = "this is cluster";
 /// The reason why a member rejects a connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandshakeRejection {
-    /// A member's progress is below its watermark.
+    /// A member's progress is below its watermark: the highest progress that its peers have seen
+    /// from it.
     #[error(
         "member {member} has gone back in time: its data directory is an old copy or a clone that ends at \
          {has}, and the member had reached {had}; unless the member runs elsewhere, remove it (`synod \
@@ -122,10 +123,11 @@ impl HandshakeRejection {
 }
 
 impl PeerHello {
-    /// Checks that the hello is addressed to `own` and matches the sender's certificate.
+    /// Checks that the hello is addressed to `own`, the local member, and matches the sender's
+    /// certificate.
     ///
-    /// `certified` is `None` if member certificates are not in use, and `Some(None)` if the sender
-    /// presented none.
+    /// `certificate_identity` is `None` if member certificates are not in use, and `Some(None)` if
+    /// the sender presented none.
     pub(crate) fn check(
         &self,
         own: MemberIdentity,

@@ -1,5 +1,9 @@
 //! Persists the known incarnations in the data directory, and collects the peers' exclusion
 //! reports.
+//!
+//! An incarnation is the random id of a member's data directory, so a new one reveals lost data. A
+//! member is *excluded* if it was removed or has lost its data. A peer reports that by rejecting
+//! the member's handshake.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -62,7 +66,6 @@ impl IncarnationStore {
         self.member
     }
 
-    /// Returns the local member's incarnation.
     pub(crate) fn own_incarnation(&self) -> Incarnation {
         self.own_incarnation
     }

@@ -136,8 +136,11 @@ impl PinnedKey {
         let _ = self.is_revoked.subscribe().wait_for(|is_revoked| *is_revoked).await;
     }
 
-    /// Reserves quota for a request of `len` bytes. The quota is per member, because requests
-    /// outlive their connection and a member could evade a per-connection limit by reconnecting.
+    /// Reserves quota for a request of `len` bytes. A minimum charge also limits the number of
+    /// requests.
+    ///
+    /// The quota is per member, because requests outlive their connection and a member could evade
+    /// a per-connection limit by reconnecting.
     pub(crate) fn reserve(&self, len: usize) -> Result<OwnedSemaphorePermit, TryAcquireError> {
         let bytes = len.max(REQUEST_BYTES_MAX / PENDING_REQUESTS_MAX);
         self.request_bytes.clone().try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))

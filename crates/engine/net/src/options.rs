@@ -61,7 +61,7 @@ pub struct TransportOptions {
     /// This member's last known addresses (`host:port`). If it already responds at one, this
     /// directory is a copy.
     pub own_addresses: Vec<String>,
-    /// Enables the exchange of progress reports.
+    /// Enables the exchange of progress reports, which detects rolled-back and cloned members.
     pub progress_store: Option<Arc<PeerProgressStore>>,
     /// The highest feature level that this member supports. It is sent in the handshake.
     pub feature_level: u32,

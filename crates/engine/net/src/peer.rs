@@ -115,8 +115,8 @@ impl OutboundPeer {
 
     /// Queues a sealed frame. Returns `false` if it was dropped.
     ///
-    /// The caller also writes the frame if the connection is writable. Waking another thread would
-    /// cost the caller as much as the write, plus that thread's time.
+    /// If the connection is writable, the frame is also written at once, on the calling thread.
+    /// Waking another thread would cost the caller as much as the write, plus that thread's time.
     pub(crate) fn send(&self, frame: PeerFrame) -> bool {
         let mut queue = self.queue();
         let fits = frame.len() <= self.frame_bytes_max

@@ -1,5 +1,9 @@
 //! Shares a member's [`RollbackDetector`] between its core and its connections, and persists its
 //! watermarks.
+//!
+//! A *watermark* is the highest progress seen from a member; a member that falls below it runs from
+//! an old copy. A member that starts from a copied directory is *on probation* until the other
+//! voters confirm that the copy is current.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,8 +20,8 @@ use crate::fingerprint::{self, DirectoryOrigin};
 use crate::report_message::ReportMessage;
 use crate::watermark_file::WatermarkFile;
 
-/// The minimum interval between publishing and saving watermarks. A relayed watermark waits twice,
-/// so it is on disk within a second.
+/// The minimum interval between two rounds of publishing and saving. A watermark that one member
+/// relays to another waits once on each, so it is on disk within a second.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(400);
 
 const PROBATION_LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,7 +53,7 @@ struct ProgressFiles {
 #[derive(Default)]
 struct PeerCloneState {
     clone_detector: CloneDetector,
-    /// The run that this member is connected to, at the known address.
+    /// The run id of the process that this member has reached at the peer's known address.
     run_at_address: Option<u64>,
     clone_seen_at: Option<Instant>,
 }
@@ -213,7 +217,7 @@ impl PeerProgressStore {
         check
     }
 
-    /// Records the run that listens at the known address of `member`, if any.
+    /// Records the run id of the process that listens at the known address of `member`, if any.
     pub(crate) fn set_run_at_address(&self, member: MemberId, run_id: Option<u64>) {
         lock(&self.peers).entry(member).or_default().run_at_address = run_id;
     }

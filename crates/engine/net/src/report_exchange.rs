@@ -99,6 +99,8 @@ impl ReportExchange {
         Ok(())
     }
 
+    /// Checks a peer's report for proof that this member has rolled back, and stops the member if
+    /// so.
     fn check_own_progress(
         &self,
         from: MemberId,
@@ -129,8 +131,8 @@ impl ReportExchange {
             .inspect_err(|rejection| self.on_rejection(rejection))
     }
 
-    /// Stops this member if `rejection` concerns it. One peer is enough, because a watermark is
-    /// evidence.
+    /// Stops this member if `rejection` shows that it has rolled back or is a clone. Unlike an
+    /// exclusion report, this needs no majority, because a watermark proves the earlier progress.
     fn on_rejection(&self, rejection: &HandshakeRejection) {
         self.incarnations.record_rejection(rejection);
         let own_id = self.incarnations.member();

@@ -1,4 +1,4 @@
-//! Stores the members' watermarks in the data directory.
+//! Stores the members' watermarks (the highest progress seen from each) in the data directory.
 //!
 //! Watermarks change several times a second, so the file is overwritten in place. That takes one
 //! sync, and no new space on a full disk. Writes alternate between two checksummed slots.

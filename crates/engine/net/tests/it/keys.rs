@@ -133,8 +133,8 @@ impl KeyedPeer {
     }
 
     /// Connects to this member, which must be member 1, as `member` with the key `seed`. Returns
-    /// the stream and whether it was accepted. The hello claims a different incarnation for
-    /// member 1.
+    /// the stream and whether it was accepted. The hello claims a wrong incarnation for member 1,
+    /// which must be ignored under pinned keys.
     async fn connect_as(&self, member: u8, seed: u8) -> (client::TlsStream<TcpStream>, bool) {
         let stream = TcpStream::connect(self.address()).await.unwrap();
         let tls = TlsConnector::from(raw_key_client_config(&key(seed)));

@@ -98,8 +98,8 @@ impl TestPeer {
     }
 }
 
-/// Proxies connections to `target`. After `bytes(n)` bytes, the n-th connection is closed or, with
-/// `stall`, left open but no longer read.
+/// Proxies connections to `target`. After `byte_limit(n)` bytes, the n-th connection is closed or,
+/// with `stall`, left open but no longer read.
 fn proxy(target: SocketAddr, byte_limit: fn(usize) -> usize, stall: bool) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -148,12 +148,12 @@ fn delivers_in_order_with_and_without_tls() {
 #[test]
 fn reconnect_never_duplicates_or_reorders() {
     let (one, two) = (start_plaintext(1, 1), start_plaintext(1, 2));
-    // The cuts fall anywhere in a message.
+    // The proxy closes the first five connections, each at a different offset within a message.
     let proxy_address =
         proxy(two.transport.address(), |n| if n < 5 { 2000 + n * 777 } else { usize::MAX }, false);
     one.set_peers(&[(two.id, proxy_address)]);
     let (mut sent_count, mut last_received, mut lost) = (0_u64, 0, 0);
-    // Enough that every cut was reached: each connection before the last carries less than 8 kB.
+    // Send enough to get past those five connections, each of which carries less than 8 kB.
     while last_received < 5_000 || sent_count < 5_000 {
         sent_count += 1;
         one.send(two.id, &[&sent_count.to_le_bytes()[..], &[0; 92]].concat());
@@ -215,7 +215,8 @@ async fn rejects_wrong_cluster_member_or_authority() {
     assert_eq!(one.request(MemberId::new(3), 1).await, Err(PeerRequestError::ConnectionLost));
 }
 
-/// Such a member has lost its votes and acknowledged entries.
+/// A member that lost its directory also lost its votes and acknowledged entries, so accepting it
+/// would be unsafe.
 #[tokio::test]
 async fn rejects_member_with_lost_directory() {
     let directory = tempfile::tempdir().unwrap();
