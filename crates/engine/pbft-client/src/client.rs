@@ -42,7 +42,8 @@ struct PbftClientInner {
     tasks: Tasks,
 }
 
-/// The number of members that have endorsed a roster. It takes effect at `needed`.
+/// The number of members that have endorsed a roster. The roster takes effect once `needed` members
+/// have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndorsementCount {
     pub count: u32,
@@ -224,6 +225,7 @@ fn encode(call: &PbftCall) -> Result<Bytes, Error> {
     if len > max { Err(Error::TooLarge { len, max }) } else { Ok(bytes.into()) }
 }
 
+/// Checks that `next` may succeed `current`, fits in a request and has no weak keys.
 fn validate_next_roster(current: &Roster, next: &Roster) -> Result<(), String> {
     current.check_successor(next).map_err(|error| error.to_string())?;
     if encode_to_vec(next).len() > session::call_bytes_max() {

@@ -1,7 +1,7 @@
-//! Evidence as a file: two votes of one member that contradict each other.
+//! Evidence files, which prove that a member signed two contradictory votes.
 //!
-//! As in a receipt, [`verify`] computes the readable fields from the signed bytes, and rejects a
-//! file whose fields differ.
+//! A file has a human-readable summary and the signed votes. [`verify`] recomputes the summary from
+//! the votes, and rejects a file whose summary differs.
 
 use serde::{Deserialize, Serialize};
 use synod_crypto::Ed25519;
@@ -48,7 +48,7 @@ struct EvidenceFile {
     /// `None` if the votes are not valid evidence.
     evidence: Option<EvidenceSummary>,
     votes: [Base64Encoded<SignedVote>; 2],
-    /// From the founders to the epoch of the votes.
+    /// The roster changes from the founding roster to the epoch of the votes.
     handovers: Vec<Base64Encoded<Handover>>,
 }
 

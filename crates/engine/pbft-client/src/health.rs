@@ -160,7 +160,6 @@ impl PbftClusterStatus {
         self.members.iter().filter_map(|(_, result)| result.as_ref().ok())
     }
 
-    /// Returns the overviews of members that are in the current epoch.
     fn current_epoch_overviews(&self) -> impl Iterator<Item = &PbftOverview> {
         self.overviews().filter(|overview| overview.status.epoch == self.epochs.current().epoch)
     }

@@ -26,11 +26,12 @@ use crate::text::sanitize;
 /// The delays between connection attempts.
 const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
-/// The connection is dropped after this long without a response. Overview polls are more frequent.
+/// The connection is dropped after this long without a response. The client polls each member's
+/// status more often, so a healthy connection never times out.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The largest frame accepted from a member. Reads have a much lower limit, except inside
-/// transactions.
+/// The largest frame accepted from a member. It is this large because reads inside transactions are
+/// exempt from the response size limit.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// One member's unverified response.
@@ -195,7 +196,8 @@ impl MemberLinkState {
 
     fn encode_unsent(&mut self, out: &mut Vec<u8>) {
         let mut push = |message| {
-            push_frame(out, REQUEST_BYTES_MAX, &message).expect("callers bound their calls");
+            push_frame(out, REQUEST_BYTES_MAX, &message)
+                .expect("the request fits in REQUEST_BYTES_MAX");
         };
         self.pending_closes.drain(..).for_each(|id| push(ToMember::Close { id }));
         for (id, (call, _)) in self.open_calls.range(self.first_unsent_id..) {

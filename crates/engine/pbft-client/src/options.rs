@@ -12,7 +12,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct PbftClientOptions {
-    /// The founders, and the later rosters that are known.
+    /// The founding roster, and any later rosters that are known.
     pub epochs: EpochChain,
     /// A key that the roster lists.
     pub key: SigningKey,

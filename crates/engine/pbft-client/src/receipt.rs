@@ -1,8 +1,9 @@
-//! Receipts: signed files that prove a key's value at a position and can be verified offline.
+//! Receipts: signed files that prove a key's value at one point in the store's history and can be
+//! verified offline.
 //!
-//! A receipt has readable fields and a proof. [`Receipt::verify`] computes the fields from the
-//! proof's signed bytes, and rejects a receipt whose readable fields differ. A receipt proves
-//! nothing about the key's current value.
+//! A receipt has human-readable fields and a proof. [`Receipt::verify`] recomputes the fields from
+//! the proof's signed bytes, and rejects a receipt whose fields differ. A receipt proves nothing
+//! about the key's current value.
 
 mod pbft;
 mod raft;

@@ -25,7 +25,7 @@ pub(crate) enum RoundError {
     ClockSkew,
     /// The request can never be executed.
     Denied(PbftRequestError),
-    /// The request may have been executed, but will not be in the future. The text lists each
+    /// The request may have been executed already, but can no longer be. The text lists each
     /// member's response.
     Stale(String),
     Undecided(String),
@@ -46,6 +46,8 @@ impl RoundError {
     }
 }
 
+/// Returns an error if a quorum has returned the same final rejection, so that retrying is
+/// pointless.
 pub(crate) fn final_error(
     roster: &ConnectedRoster,
     rejections: &BTreeMap<MemberId, PbftRequestError>,
@@ -61,6 +63,8 @@ pub(crate) fn final_error(
     denied.or_else(|| has_quorum(&PbftRequestError::ClockSkew).then_some(RoundError::ClockSkew))
 }
 
+/// Returns whether f + 1 members, and thus at least one honest member, rejected the request as
+/// stale.
 pub(crate) fn is_stale(
     roster: &ConnectedRoster,
     rejections: &BTreeMap<MemberId, PbftRequestError>,

@@ -15,8 +15,8 @@
 //! access = "write"
 //! ```
 //!
-//! The tables always list the founders, since their digest is the cluster's identity. Later rosters
-//! are in the handovers.
+//! The tables always list the founding roster, since its digest is the cluster's identity. Each
+//! later roster is in a handover: a certificate signed by a quorum of the roster before it.
 
 mod parse;
 mod write;
@@ -31,7 +31,8 @@ use thiserror::Error as ThisError;
 
 pub use write::write_roster;
 
-/// A parsed roster file. For receipts under Raft it may have any number of members.
+/// A parsed roster file. Only [`epochs`](Self::epochs) enforces PBFT's member count, because the
+/// file also serves to verify the receipts of a Raft cluster of any size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterFile {
     path: PathBuf,

@@ -35,13 +35,13 @@ pub(crate) struct RequestRound {
     /// Each call yields its member's index in `roster.handles`.
     calls: FuturesUnordered<BoxFuture<'static, (usize, UnverifiedResponse)>>,
     collector: ReplyCollector,
-    /// The last reply, rejection or failure on each member's connection.
+    /// Each member's last reply, kept for proofs and for re-verification after a roster change.
     last_replies: BTreeMap<MemberId, SignedReply>,
     rejections: BTreeMap<MemberId, PbftRequestError>,
     failures: BTreeMap<MemberId, String>,
 }
 
-/// A request with a result. Members that have not replied yet still may.
+/// A request whose result f + 1 members have signed. The other members may still reply.
 pub(crate) struct DecidedRequest {
     round: RequestRound,
     pub(crate) agreed: AgreedResult,
@@ -157,6 +157,7 @@ impl RequestRound {
         }
     }
 
+    /// Marks the members that signed a different result as faulty, and logs each one once.
     fn record_dissenters(&self, agreed: &AgreedResult) {
         for member in self.roster.names(&agreed.dissenters) {
             if self.members.faulty().insert(member.clone()) {

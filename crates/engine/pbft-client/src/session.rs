@@ -62,7 +62,8 @@ pub(crate) struct SigningSession {
     id: u64,
     last_timestamp: Time,
     jobs: mpsc::Receiver<SessionJob>,
-    /// Jobs that come before those in the channel: at most those of one request, and one more.
+    /// Jobs to run before those in the channel. Holds at most one request's retried calls, plus one
+    /// job that did not fit into the batch.
     requeued: VecDeque<SessionJob>,
     linger_permits: Arc<Semaphore>,
     tasks: Tasks,
@@ -182,6 +183,7 @@ impl SigningSession {
         }
     }
 
+    /// Signs `operation`, submits it for ordering, and waits for the agreed result.
     async fn order(
         &mut self,
         operation: PbftOperation,
@@ -194,13 +196,15 @@ impl SigningSession {
             SignedRequest::sign(&self.key, cluster, self.id, self.last_timestamp, operation);
         let outcome = RequestRound::run(&self.members, request, deadline).await;
         if matches!(outcome, Err(RoundError::ClockSkew)) {
-            // Timestamps must increase within a session, so start a new one in case the clock is
-            // set back.
+            // Start a new session. Timestamps must increase within a session, so this one would
+            // stay skewed even after a fast clock is corrected.
             (self.id, self.last_timestamp) = (self.id.wrapping_add(1), Time::ZERO);
         }
         outcome
     }
 
+    /// Sends each result to its caller. Retries `Busy` calls, and retries a batched call alone if
+    /// its result did not fit into the shared response.
     fn on_decided(&mut self, calls: Vec<CallJob>, decided: &DecidedRequest) {
         let results = match decode_results(decided, calls.len()) {
             Ok(results) => results,
@@ -224,7 +228,8 @@ impl SigningSession {
         }
     }
 
-    /// Fails the call, or retries it if it is a read whose replies were lost.
+    /// Fails the call, unless it is a read that was rejected as stale. Reads are safe to repeat
+    /// until their deadline.
     fn on_failure(&mut self, job: CallJob, failure: &RoundError) {
         if matches!(failure, RoundError::Stale(_)) && !job.is_write && Instant::now() < job.deadline
         {

@@ -1,4 +1,4 @@
-//! Polls every member for its status. The calls need no key and are not ordered.
+//! Polls every member for its status. The calls need no signing key and bypass consensus.
 
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use tokio::time::Instant;
 
 use crate::link::call_once;
 
-/// More than an honest member keeps. A faulty member can fabricate evidence against itself, and
-/// each item costs two signature checks.
+/// The most evidence items accepted from one member, which is more than an honest member keeps.
+/// Without a limit, a faulty member could fabricate any amount against itself, at a cost of two
+/// signature checks each.
 const EVIDENCE_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +24,7 @@ pub struct PbftClusterStatus {
     /// The members of the newest roster, sorted by name. An overview's certificates and evidence
     /// are verified; the rest is self-reported.
     pub members: Vec<(RosterMember, Result<PbftOverview, String>)>,
-    /// Verified and deduplicated.
+    /// Pairs of conflicting votes that prove a member faulty, verified and deduplicated.
     pub evidence: Vec<Evidence>,
 }
 

@@ -76,7 +76,8 @@ impl Store for PbftClient {
             sessions: true,
             keyspaces: true,
             detaching_leases: true,
-            // A PBFT store is founded at a feature level that has this limit.
+            // Every PBFT store starts at a feature level that allows `OPS_MAX`, so the level needs
+            // no check.
             max_ops: OPS_MAX,
         }
     }

@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use crate::client::PbftClient;
 use crate::session::unexpected_response;
 
-/// The delay after a read without events. Unwatched keys may change constantly, and each read goes
-/// through consensus.
+/// The delay after a read without events. Writes to unwatched keys also advance the revision, and
+/// without a delay each would trigger a read through consensus.
 const IDLE_DELAY: Duration = Duration::from_millis(10);
 
 /// The delay after a failed read.

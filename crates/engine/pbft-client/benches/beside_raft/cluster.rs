@@ -1,4 +1,4 @@
-//! Members as processes on the loopback interface.
+//! Runs the benchmark's cluster as `synod server` processes on the loopback interface.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -24,7 +24,7 @@ pub(crate) enum BenchConsensus {
     Raft,
 }
 
-/// Dropping it kills the members and removes their data.
+/// A running cluster. Dropping it kills the members and removes their data.
 pub(crate) struct BenchCluster {
     nodes: Vec<BenchNode>,
     processes: Vec<Child>,

@@ -25,7 +25,8 @@ pub(crate) async fn put(store: &dyn Store, caller: usize) -> Result<(), Error> {
     store.txn(Txn::new(vec![Op::Put(put)])).await.map(drop)
 }
 
-/// Runs one caller on each store. Measures the puts that finish within `time` after the warm-up.
+/// Runs one caller on each store. Measures the puts that finish within `duration` after the
+/// warm-up.
 pub(crate) async fn run(
     stores: Vec<Arc<dyn Store>>,
     duration: Duration,

@@ -69,7 +69,7 @@ async fn main() -> anyhow::Result<()> {
         eprintln!("SKIPPED: run this as `cargo xtask bench-pbft`");
         return Ok(());
     };
-    // Each separate client has a connection to each member.
+    // Raise the open file limit, because each separate client connects to every member.
     let open_files_max = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: open_files_max, maximum: open_files_max })?;
     let start = async |consensus| BenchCluster::start(consensus, synod, &args.dir).await;

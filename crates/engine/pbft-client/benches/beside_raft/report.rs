@@ -7,17 +7,19 @@ use std::time::Duration;
 use crate::load::{CALLERS, PutStats, VALUE_BYTES};
 use crate::{CASES, ClientSharing, ConsensusCase, SLOW_DUTY_CYCLE};
 
-/// The targets: PBFT's share of Raft's rate, its latency, the share of its rate that a slow or silent
-/// member may cost, and the time from the timeout to the first commit.
+/// The target for PBFT's put rate, as a fraction of Raft's.
 const RATE_RATIO_MIN: f64 = 0.2;
+/// The target for PBFT's median latency.
 const P50_MS_MAX: f64 = 40.0;
+/// The fraction of PBFT's put rate that a slow or silent member may cost.
 const RATE_LOSS_MAX: f64 = 0.2;
+/// The target for the seconds from the view change timeout to the first commit.
 const VIEW_CHANGE_S_MAX: f64 = 1.0;
 
 #[derive(Default)]
 pub(crate) struct ComparisonReport {
     pub(crate) runs: BTreeMap<(ClientSharing, ConsensusCase), Vec<PutStats>>,
-    /// From the primary's death to the first commit.
+    /// The times from killing the primary to the first commit.
     pub(crate) failover_times: Vec<Duration>,
 }
 

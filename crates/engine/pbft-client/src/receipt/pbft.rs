@@ -26,7 +26,7 @@ const LINGER: Duration = Duration::from_millis(250);
 pub(super) struct PbftProof {
     request: Base64Encoded<SignedRequest>,
     replies: Vec<Base64Encoded<SignedReply>>,
-    /// From the founders to the roster of the signers.
+    /// The roster changes from the founding roster to that of the signers.
     handovers: Vec<Base64Encoded<Handover>>,
 }
 
@@ -46,7 +46,8 @@ pub(super) async fn get(
         let proof = PbftProof::new(&decided);
         match proof.verify(&decided.roster().epochs) {
             Ok(verified) => return Ok((proof, verified)),
-            // The members have signed in an epoch that the client is about to learn.
+            // The members may have signed in an epoch that the client does not know yet. Retry
+            // after it has had time to fetch the handover.
             Err(_) if Instant::now() < deadline => tokio::time::sleep(LINGER).await,
             Err(error) => return Err(Error::Unknown { reason: error.to_string() }),
         }

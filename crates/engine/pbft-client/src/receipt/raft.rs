@@ -1,7 +1,8 @@
-//! The proof under Raft: one statement, signed by a majority of the members.
+//! The proof in a Raft store's receipt: a statement of a key's value, signed by a majority of the
+//! members.
 //!
-//! Raft's members trust each other, so this proves which members signed, but not that they were not
-//! misled by a faulty member.
+//! Raft's members trust each other, so the proof only shows which members signed. A faulty member
+//! could have misled them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
