@@ -29,8 +29,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of commands batched into one write.
 const DRAIN_MAX: usize = 1024;
 
-/// A command from a client handle or stream. The channel can be unbounded: each call or
-/// cancellation corresponds to a permit, and a stream sends one command per received part.
+/// A command from a client handle or a response stream. The channel can be unbounded: each call or
+/// cancellation requires one of the client's limited in-flight permits, and a stream sends only one
+/// command per part that it receives.
 #[derive(Debug)]
 pub(crate) enum LinkCommand {
     Call(OutgoingCall),

@@ -1,10 +1,10 @@
 //! Tracks a client's in-flight calls across connections, without doing I/O.
 //!
 //! Reads are simply retried. A write belongs to the client's session and keeps its sequence number,
-//! so that the group applies it once however often it arrives. If a resent write fails with "not
-//! applied", an earlier attempt may still have succeeded. It is then retried until the response is
-//! definitive, or until it times out with an unknown outcome. Cluster changes have no session, so
-//! their outcome is unknown as soon as the connection is lost.
+//! so that the store applies it once however often it arrives. If a resent write fails with `Busy`
+//! or `Unreachable`, an earlier attempt may still have succeeded. It is then retried until the
+//! response is definitive, or until it times out with an unknown outcome. Cluster changes have no
+//! session, so their outcome is unknown as soon as the connection is lost.
 
 mod progress;
 mod session;
@@ -64,19 +64,22 @@ pub(crate) enum CallBody {
         command: Vec<u8>,
         /// `None` until the client's session assigns a sequence number.
         origin: Option<RequestOrigin>,
-        /// Whether the origin is that of the client's own session.
+        /// `false` if the caller supplied the origin, and so handles session errors itself.
         is_own_session: bool,
     },
 }
 
-/// Calls, streams and the session of one client.
+/// The calls, streams and write session of one client.
+///
+/// Methods append the frames to send to `out`, which is `None` while disconnected.
 #[derive(Debug)]
 pub(crate) struct Multiplexer {
     timeout: Duration,
     calls: BTreeMap<u64, InFlightCall>,
     streams: BTreeMap<u64, IncomingStream>,
     session: WriteSession,
-    /// Writes that wait for the session, or for room in its window.
+    /// The ids of writes without a sequence number, because no session is open or its deduplication
+    /// window is full.
     waiting_writes: VecDeque<u64>,
     /// Calls to retry on this connection, with their due times.
     retries: VecDeque<(Instant, u64)>,
@@ -292,7 +295,10 @@ impl Multiplexer {
             CallBody::Stream(stream) => stream.call().encode(out),
             CallBody::Write { command, origin, .. } => {
                 out.push(APPLY_TAG);
-                origin.as_ref().expect("writes are sent with a number").encode(out);
+                origin
+                    .as_ref()
+                    .expect("a write has a sequence number before it is sent")
+                    .encode(out);
                 out.extend_from_slice(command);
             }
         });
@@ -355,7 +361,8 @@ impl Multiplexer {
             Err(ClusterChangeError::Store(
                 error @ (Error::Rejected(_) | Error::Unsupported { .. }),
             )) => error,
-            // If a session was opened anyway, it expires on its own.
+            // Report `Busy`, since the waiting writes were never sent and are safe to retry. If the
+            // session was opened despite the error, it expires on its own.
             _ => Error::Busy,
         };
         for id in std::mem::take(&mut self.waiting_writes) {

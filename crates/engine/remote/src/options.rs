@@ -8,7 +8,7 @@ use synod_dial::SharedEndpoints;
 use synod_task::Tasks;
 use tokio_rustls::rustls::ClientConfig;
 
-/// Longer than an election plus a restart.
+/// Longer than an election plus a member restart, so that calls survive both.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Limits the reconnect rate while all members are down.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);

@@ -5,8 +5,8 @@ use tokio::sync::mpsc;
 
 use crate::link::LinkCommand;
 
-/// Forwards parts until either side closes. Notifies the link of each consumed part and of a
-/// dropped reader.
+/// Forwards parts until either side closes. Notifies the connection task of each consumed part, so
+/// that it grants more credit, and of a dropped reader.
 pub(crate) async fn run<T>(
     id: u64,
     mut parts: mpsc::Receiver<Result<T, Error>>,

@@ -77,8 +77,8 @@ impl RemoteStore {
             let (member, mut peer) = watch::channel(Err("no response yet".into()));
             options.tasks.spawn(LINK, ClusterLink::new(&options, receiver, member).run());
             let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
-            // Allow time to try every address, so that dead machines cannot use up the timeout
-            // before their replacements are tried.
+            // If any address was learned from the cluster, allow enough time to try them all.
+            // Otherwise dead machines could use up the timeout before their replacements are tried.
             let has_learned_address = addresses.iter().any(|address| address.cluster.is_some());
             let round_timeout =
                 addresses.iter().filter(|_| has_learned_address).map(|_| STEP_TIMEOUT).sum();
@@ -178,8 +178,9 @@ impl RemoteStore {
         self.submit(CallBody::AtMostOnce(call), len).await.1
     }
 
-    /// Fails if the member predates streams. It would close the connection on a call that it cannot
-    /// decode, leaving the outcome of all in-flight calls unknown.
+    /// Fails if the member's release does not support record streams. The member would close the
+    /// connection on a call that it cannot decode, leaving the outcome of all in-flight calls
+    /// unknown.
     fn ensure_streams_supported(&self) -> Result<(), Error> {
         if self.capabilities().streams {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The resume position and flow-control credit of a watch or snapshot stream.
+//! The resume position and flow-control credit of a watch or snapshot stream. One credit lets the
+//! member send one part: a batch of events or a chunk of a snapshot.
 //!
 //! Two rules keep a watch free of gaps across reconnects. First, it resumes after the last part in
 //! the reader's queue, so the position advances only once a part is queued. Second, the member
@@ -32,7 +33,8 @@ impl StreamProgress {
         self.next_revision
     }
 
-    /// Records that the stream has started, a watch at `start`. Returns the credit to grant.
+    /// Records that the stream has started. `start` is a watch's first revision, or `None` for a
+    /// snapshot. Returns the credit to grant.
     pub(super) fn on_started(&mut self, start: Option<Revision>) -> u32 {
         self.next_revision = start;
         self.is_running = true;
@@ -84,7 +86,7 @@ mod tests {
         progress: StreamProgress,
         /// Batches in the reader's queue, each by its first and last revision.
         queue: VecDeque<(u64, u64)>,
-        /// The last revision that the reader has seen.
+        /// The last revision that the reader has consumed.
         last_consumed: u64,
         /// The store's latest revision.
         store_revision: u64,

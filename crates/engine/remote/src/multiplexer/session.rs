@@ -24,7 +24,7 @@ impl WriteSession {
         self.client.is_some()
     }
 
-    /// Forgets the session of `client`; a newer one stays.
+    /// Discards the session of `client`. Does nothing if a newer session has replaced it.
     pub(super) fn close(&mut self, client: ClientId) {
         if self.client == Some(client) {
             *self = Self::default();
@@ -32,7 +32,7 @@ impl WriteSession {
     }
 
     /// Allocates the origin for a write. Returns `None` if no session is open, or if the oldest
-    /// in-flight write would fall out of the group's deduplication window.
+    /// in-flight write would fall out of the store's deduplication window.
     pub(super) fn allocate(&mut self) -> Option<RequestOrigin> {
         let client = self.client?;
         let next = self.last_sequence + 1;

@@ -225,7 +225,8 @@ fn watch_resumes_after_last_complete_batch() {
     let from = Some(Revision::new(8));
     let call = NativeCall::Watch(WatchRequest { from, ..request });
     assert_eq!(client.take_sent(), [ToMember::Call { id: FIRST_ID, call }]);
-    // One part has not been reported as consumed.
+    // The credit is one short of the window of 4, because `on_consumed` was not called for the
+    // first batch.
     client.respond(FIRST_ID, Ok(NativeReply::Watching(Revision::new(8))));
     assert_eq!(client.take_sent(), [ToMember::Credit { id: FIRST_ID, parts: 3 }]);
     let compacted =

@@ -32,13 +32,15 @@ pub enum ToClient {
         /// `None` if the stream is complete.
         error: Option<Error>,
     },
-    /// Events of a watch. A batch may come in several parts, of which the last one uses up a credit.
+    /// Events of a watch. A batch may span several messages, and only the last one uses up a
+    /// credit.
     Events {
         /// The id of the call that started the watch.
         id: u64,
         /// The events, in order.
         events: Vec<Arc<Event>>,
-        /// In the last part: everything up to and including this revision was sent.
+        /// Set only in a batch's last message: all events up to and including this revision have
+        /// been sent.
         revision: Option<Revision>,
     },
     /// A part of a snapshot. It uses up a credit.

@@ -8,7 +8,7 @@ use synod_pbft::{Epoch, EpochChain, Handover, Hash, PbftOverview, PeerOverview};
 /// A member's self-reported status. Only its certificates, evidence and handovers can be verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PbftMemberReport {
-    /// The digest of the founders' roster.
+    /// The cluster's identity: the digest of its founding roster.
     pub cluster: Hash,
     pub overview: PbftOverview,
     /// The first handovers from the requested epoch on.
@@ -20,7 +20,7 @@ impl PbftMemberReport {
     /// requests the next one.
     pub const HANDOVERS_MAX: usize = 16;
 
-    /// Creates the report for a client that knows the epochs up to `known`.
+    /// Creates the report for a client that knows the epochs up to `known_epoch`.
     #[must_use]
     pub fn new(overview: PbftOverview, epochs: &EpochChain, known_epoch: Epoch) -> Self {
         let handovers = epochs.handovers_from(known_epoch).iter().take(Self::HANDOVERS_MAX);

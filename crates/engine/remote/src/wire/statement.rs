@@ -1,4 +1,5 @@
-//! The statement that a Raft member signs for a receipt.
+//! A Raft member's signed statement of a key's value. A client combines a majority's signatures
+//! into a proof of the value (a receipt).
 
 use synod_base::{Bytes, ClusterId, KeyspaceId, Revision, fields};
 use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer};

@@ -18,10 +18,10 @@ use synod_store::{
 
 use super::*;
 
+/// The hex encoding of `7_u64`. The tests use 7 for every id, revision and count.
 const ID: &str = "0700000000000000";
 
-/// Asserts that `value` has exactly these bytes, that they read back as it, and that no prefix of
-/// them decodes.
+/// Asserts that `value` encodes to `hex`, round-trips, and fails to decode if truncated.
 fn assert_golden<T: Encode + Decode + Debug>(value: &T, hex: &str) {
     let bytes = encode_to_vec(value);
     let actual: String = synod_base::hex(&bytes);
@@ -288,5 +288,5 @@ fn only_canonical_bytes_decode() {
             | decodes_canonically::<HelloResponse>(&bytes);
         *if is_decoded { &mut decoded } else { &mut rejected } += 1;
     }
-    assert!(decoded > 1000 && rejected > 1000, "{decoded} read, {rejected} refused");
+    assert!(decoded > 1000 && rejected > 1000, "{decoded} decoded, {rejected} rejected");
 }
