@@ -1,9 +1,10 @@
 //! Listeners, TLS, connection limits and metrics shared by all fronts.
 //!
-//! A front [serves](Front::serve) individual connections, and handles neither sockets nor
-//! certificates. A process creates a [`FrontServer`] for each front, with its name, listeners and
-//! connection limit. [`FrontServer::start`] accepts connections, performs TLS handshakes and
-//! records metrics. An HTTP front passes each connection to [`serve_http`].
+//! A front is the server side of one wire protocol. It [serves](Front::serve) individual
+//! connections, and handles neither sockets nor certificates. A process creates a [`FrontServer`]
+//! for each front, with its name, listeners and connection limit. [`FrontServer::start`] accepts
+//! connections, performs TLS handshakes and records metrics. An HTTP front passes each connection
+//! to [`serve_http`].
 //!
 //! Cancelling a front's tasks stops it from accepting. Open connections have until the deadline of
 //! [`Tasks::shutdown`](synod_task::Tasks::shutdown) to finish their requests.

@@ -13,8 +13,8 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 use crate::{ConnectionIo, FrontConnection, ListenerTls};
 
-/// The idle time before TCP keepalive probes start. Most clients only watch, so dead ones would
-/// otherwise stay connected forever.
+/// The idle time before TCP keepalive probes start. Most clients only receive watch events and send
+/// nothing, so dead ones would otherwise stay connected forever.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 
 /// A listening socket. Clients queue in its backlog as soon as it is created.
@@ -81,7 +81,7 @@ impl FrontListener {
         }
         let short = ShortPath::new(path).map_err(io_error)?;
         let socket = UnixListener::bind(short.path()).map_err(io_error)?;
-        // There is no race here, because the directory is private.
+        // No other user can connect before this call, because the directory is private.
         fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(io_error)?;
         Ok(Self(ListenerSocket::Unix(socket)))
     }
