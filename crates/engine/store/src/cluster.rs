@@ -76,8 +76,8 @@ pub trait Cluster: Send + Sync + 'static {
         to: Option<MemberId>,
     ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>>;
 
-    /// Creates a token with which one new member can join. Only some members can do this, and only
-    /// if members use certificates.
+    /// Creates a token with which one new member can join. This needs a cluster whose members use
+    /// certificates, and a member that holds the certificate authority.
     fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>>;
 
     /// Shares the members' certificate authority with another member, which can then invite and

@@ -29,7 +29,8 @@ pub struct MemberHealth {
     pub unreachable: Vec<MemberId>,
     /// Member ids with which two different processes connected recently.
     pub duplicates: Vec<MemberId>,
-    /// Voters that the member waits for, because its directory is a copy.
+    /// Voters that the member waits for before it takes part, because its data directory is a copy
+    /// and may be out of date.
     pub awaited: Vec<MemberId>,
     /// Peers whose addresses now belong to another cluster.
     pub displaced: Vec<MemberId>,

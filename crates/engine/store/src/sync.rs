@@ -1,3 +1,3 @@
-//! Re-exports `thread_local`, so that concurrency tests can substitute a model.
+//! Re-exports `thread_local`, so that concurrency tests can substitute the model checker's version.
 
 pub(crate) use std::thread_local;
