@@ -12,8 +12,8 @@ use rustix::net::{
 /// The maximum number of descriptors received per read.
 const RECEIVED_MAX: usize = 16;
 
-/// Sends `bytes`, with the descriptor `passed` attached to the first byte. Returns the number of
-/// bytes sent.
+/// Sends `bytes`, with the descriptor `fd` attached to the first byte. Returns the number of bytes
+/// sent.
 ///
 /// # Errors
 /// Fails if nothing can be sent.

@@ -9,7 +9,8 @@ use std::os::unix::fs::MetadataExt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileIdentity {
     pub inode: u64,
-    /// Nanoseconds since the Unix epoch; `None` where the file system does not keep the time.
+    /// The creation time in nanoseconds since the Unix epoch; `None` if the file system does not
+    /// record it.
     pub created_ns: Option<u64>,
 }
 

@@ -12,7 +12,8 @@ use rustix::mount::{self, MountFlags, MountPropagationFlags, UnmountFlags};
 use rustix::process::{getegid, geteuid};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-/// The kernel still counts a thread for a moment after it has been joined.
+/// The longest time to retry `unshare`. It fails in a multi-threaded process, and the kernel still
+/// counts a thread for a moment after it has been joined.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The network that a process uses after [`Namespaces::enter`].
@@ -36,7 +37,8 @@ impl Namespaces {
     /// namespace that it can neither use nor leave, so try this in a child process first.
     pub fn enter(network: NetworkMode) -> io::Result<Self> {
         let (user, group) = (geteuid().as_raw(), getegid().as_raw());
-        // In a user namespace, root could no longer start programs as other users.
+        // Skip the user namespace for root, which could no longer start programs as other users in
+        // it.
         if user != 0 {
             unshare(UnshareFlags::NEWUSER)?;
             fs::write("/proc/self/setgroups", "deny")?;
@@ -49,7 +51,8 @@ impl Namespaces {
         if network == NetworkMode::Private {
             unshare(UnshareFlags::NEWNET)?;
             enable_loopback()?;
-            // The host may permit low ports. Containers mount this file read-only.
+            // Allow ports below 1024, as the host may. Ignore errors, because containers mount this
+            // file read-only.
             let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
         }
         Ok(Self(PhantomData))

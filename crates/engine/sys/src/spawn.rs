@@ -47,7 +47,7 @@ pub struct ChildStdio {
 
 impl SpawnOptions {
     /// Spawns the process and returns its pid, which is also its process group id. The caller must
-    /// reap it. The process and its descendants inherit the `data` lock.
+    /// reap it. The process and its descendants inherit `data_lock`.
     ///
     /// # Errors
     /// Fails if the program or directory is missing or inaccessible, or if the cgroup is gone.
@@ -126,8 +126,8 @@ pub fn detach(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(prepare) }
 }
 
-/// Makes the child write its pid, as a line, to `watchdog` before exec. So the watchdog knows of
-/// the child whenever this process dies.
+/// Makes the child write its pid, as a line, to `watchdog` before exec. The watchdog then knows the
+/// pid even if this process dies right after the fork.
 pub fn report_pid(command: &mut Command, watchdog: OwnedFd) -> &mut Command {
     let prepare = move || {
         // Ten digits and a newline fit any pid. Allocating is not allowed here.
