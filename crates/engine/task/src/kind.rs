@@ -24,7 +24,7 @@ impl TaskKind {
     }
 
     /// Describes a task that must run until cancelled, such as an accept, watch or renewal loop.
-    /// Any earlier exit stops the node.
+    /// Any earlier exit is fatal to the process.
     #[must_use]
     pub const fn long_running(name: &'static str) -> Self {
         let (on_cancel, on_failure) = (OnCancel::Abort, OnFailure::Fatal);
@@ -37,7 +37,7 @@ impl TaskKind {
         Self { on_cancel: OnCancel::Wait, ..self }
     }
 
-    /// Makes a failure of the task stop the node.
+    /// Makes a failure of the task fatal to the process.
     #[must_use]
     pub const fn critical(self) -> Self {
         Self { on_failure: OnFailure::Fatal, ..self }
