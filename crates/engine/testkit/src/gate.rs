@@ -19,7 +19,8 @@ impl Default for WriteGate {
 }
 
 impl WriteGate {
-    /// Waits until `writes` writes have reached the gate that no earlier call has counted.
+    /// Waits until `writes` more writes have reached the gate. Each write is counted by only one
+    /// call.
     pub async fn wait_for_writes(&self, writes: u32) {
         self.arrivals.acquire_many(writes).await.expect("the semaphore is never closed").forget();
     }
@@ -28,6 +29,7 @@ impl WriteGate {
         self.is_open.send_replace(true);
     }
 
+    /// Records the arrival of a write, and waits until the gate is open.
     pub(crate) async fn pass(&self) {
         self.arrivals.add_permits(1);
         self.is_open.subscribe().wait_for(|is_open| *is_open).await.expect("self has a sender");

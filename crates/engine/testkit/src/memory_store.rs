@@ -132,7 +132,8 @@ impl MemoryStoreState {
             self.records.entry(record.keyspace).or_default().push(Arc::new(record.clone()));
         }
         match &applied.outcome {
-            // A retry returns an old outcome, which may have been undone since.
+            // A retry returns its original outcome. The lease may have changed since, so leave the
+            // timers alone.
             _ if applied.duplicate => {}
             CommandOutcome::LeaseExpired(ended) => self.leases.retain(|id, _| !ended.contains(id)),
             CommandOutcome::LeaseGranted(lease) => {

@@ -153,7 +153,6 @@ pub(super) fn expect_rejected<T: Debug>(result: Result<T, Error>) -> KeyspaceErr
     }
 }
 
-/// Returns `revision + count`.
 pub(super) fn revision_plus(revision: Revision, count: u64) -> Revision {
     Revision::new(revision.get() + count)
 }

@@ -49,7 +49,7 @@ const ORDERINGS: [(CompareOp, [bool; 3]); 4] = [
 ];
 
 pub(super) async fn compares_follow_ordering(fixture: StoreFixture) {
-    fixture.store.lease_grant(Some(LEASE), Duration::from_secs(600)).await.expect("new");
+    fixture.store.lease_grant(Some(LEASE), Duration::from_secs(600)).await.expect("grant lease");
     let put = Op::Put(Put::new(SYNOD, "key", "value").with_lease(LEASE));
     let revision = fixture.write(vec![put]).await.get();
     let key = KeyRange::key("key");
