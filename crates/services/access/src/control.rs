@@ -55,7 +55,8 @@ impl AccessChanges {
 #[derive(Debug)]
 pub struct Permit {
     identity: Option<Arc<UserIdentity>>,
-    /// The requested access. If `is_limited`, leases are replaced by their attached keys.
+    /// The requested access. If `is_limited` (authentication is enabled and the user is not root),
+    /// leases are replaced by their attached keys.
     access: RequiredAccess,
     is_limited: bool,
     /// The revision of the last revocation of any rights, as of the last check.
@@ -93,7 +94,8 @@ impl AccessControl {
         })
     }
 
-    /// Authorizes a request. `access` is called only while authentication is enabled.
+    /// Authorizes a request. `access` is called only while authentication is enabled. The cache may
+    /// be stale, so a denial is checked again against the newest state.
     pub async fn permit(
         &self,
         caller: &dyn Credentials,
@@ -201,8 +203,8 @@ impl AccessControl {
         Ok(())
     }
 
-    /// Applies a transaction. If any rights were revoked since `permit` was issued, the permit is
-    /// checked again, so the state at which the transaction applies decides.
+    /// Applies a transaction. If any rights were revoked since `permit` was issued, checks the
+    /// permit again and retries, so that the transaction never uses a revoked right.
     pub async fn txn(&self, permit: &Permit, txn: Txn) -> Result<TxnResponse, AccessError> {
         loop {
             if let Some(response) =

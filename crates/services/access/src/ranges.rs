@@ -86,7 +86,8 @@ mod tests {
         assert!(ranges.covers(&KeyRange::From("a".into())) && !ranges.covers(&KeyRange::all()));
     }
 
-    /// etcd, GHSA-xg4h-6gfc-h4m8.
+    /// Regression test for etcd GHSA-xg4h-6gfc-h4m8: a user who could read one key could watch all
+    /// keys after it.
     #[test]
     fn single_key_does_not_cover_range() {
         let mut ranges = KeyRangeSet::default();

@@ -8,7 +8,7 @@ use crate::error::{AccessError, AdminError};
 use crate::record::{Permission, RoleRecord};
 use crate::state::{AuthState, ROOT, role_key, user_key};
 
-/// Users that lose a deleted role in one transaction.
+/// The maximum number of users from which one transaction revokes a deleted role.
 const USERS_PER_TXN: usize = 100;
 
 impl AccessControl {
