@@ -70,7 +70,7 @@ pub enum CallOutcome {
 pub enum CallBody {
     /// The connection closed before the end of the body.
     Incomplete,
-    /// The body exceeds `response_max`.
+    /// The body exceeds `response_bytes_max`.
     TooLong,
     Complete(Bytes),
 }
