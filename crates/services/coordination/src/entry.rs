@@ -131,8 +131,8 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
     async fn wait_for_predecessors(&self) -> Result<Revision, QueueError<B::Error>> {
         loop {
             let predecessor = self.predecessor().await?;
-            // Read the own key second. If it still exists after all predecessors are gone, it is
-            // first.
+            // Read this entry's key after the predecessor. If it still exists once all predecessors
+            // are gone, it is first.
             let own_key = KeyRange::Key(self.key.clone());
             let request = RangeRequest::new(self.backend.keyspace(), own_key.clone());
             let found = self.backend.read(request).await?;
