@@ -7,8 +7,9 @@ use synod_placement::Phase;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Consumers {
-    /// The highest serial of a ready instance. Restarts after a crash do not count, so that an
-    /// event that crashes its service is not retried at once.
+    /// The highest serial number of a ready instance. An increase signals an update, after which
+    /// failed events are retried at once. Restarts after a crash do not count, so that an event
+    /// that crashes its service keeps its backoff.
     pub(crate) newest_serial: u64,
     /// The ids of the running instances.
     pub(crate) running: Arc<[String]>,

@@ -1,4 +1,5 @@
-//! Steps over the gaps that restores leave in event positions.
+//! Counts and searches event positions across gaps. A restore from a backup skips many positions,
+//! so that none assigned after the backup is reused.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use synod_store::{
 /// A restore skips at least this many positions by default. No keyspace retains as many records.
 const GAP_MIN: u64 = 1 << 40;
 
-/// Counts the positions after `after` and up to `end`, without gaps. Shorter gaps than the default
-/// still count.
+/// Counts the positions in `(after, end]`, excluding gaps. A gap shorter than [`GAP_MIN`] is not
+/// detected, so its positions are counted.
 ///
 /// # Errors
 /// Fails if the store fails.

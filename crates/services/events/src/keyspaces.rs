@@ -20,9 +20,10 @@ const QUOTA_BYTES: u64 = 256 << 20;
 /// deliveries.
 const ADMISSION_LIMIT: u64 = QUOTA_BYTES / 16 * 15;
 
-/// Bounds on the writes admitted between two checks of the size. Sagas grow without being admitted, and a small request
-/// may store much more than its input.
+/// The most bytes admitted between two checks of the keyspace's size. Checks must recur, because
+/// running sagas grow without passing admission.
 const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
+/// The minimum charge per write, because a small request may store much more than its input.
 const CHARGED_BYTES_MIN: u64 = 4 << 10;
 
 /// `events/<app>` exists for each app that has a keyspace, so that every daemon finds the work that

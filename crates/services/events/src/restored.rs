@@ -1,7 +1,8 @@
-//! Marks events that may have been published between a backup and its restore.
+//! Marks events that may be duplicates after a restore from a backup.
 //!
-//! Such an event gets a new position when it is published again. A saga that it starts therefore has new idempotency
-//! keys, and must wait for an operator.
+//! A restored timer, schedule or saga may publish an event that it had already published after the
+//! backup was taken. The duplicate gets a new position, so a saga that it triggers has new
+//! idempotency keys and could repeat work. Such a saga waits for an operator.
 
 use synod_controller::list;
 use synod_store::{Error, KeyRange, KeyspaceId, Revision, Store};

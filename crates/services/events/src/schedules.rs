@@ -52,7 +52,7 @@ pub(crate) async fn run(
     let mut started_ms = u64::MAX;
     loop {
         let mut wakeup_ms = u64::MAX;
-        // This decreases if the clock is set back.
+        // Track the earliest clock reading of this run, which moves back if the clock is set back.
         started_ms = started_ms.min(now_ms());
         for schedule in app.schedules.values() {
             match publish_due(&*store, keyspace, &app, schedule, (started_ms, now_ms())).await {

@@ -15,7 +15,8 @@ use crate::rebuild_subscription::{base_name, is_rebuild};
 use crate::storage::{DeadLetter, dead_letter_key, encode_value};
 use crate::{DeliveryFailure, SubscriptionError, Subscriptions};
 
-/// Together these exceed the longest interval between two checkpoints.
+/// The retries must outlast the longest interval between checkpoint writes, because an event can be
+/// skipped only once the stored checkpoint lists it.
 const ATTEMPTS: usize = 150;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 

@@ -394,7 +394,8 @@ impl Subscriptions {
             let request =
                 |reply| DispatcherRequest::Ack(AckRequest { subscription, acks, instance, reply });
             let response = self.call_dispatcher(app, request).await;
-            // Events pulled before the subscription gained a `to` can still be acknowledged.
+            // Events pulled before the subscription changed from pull to push can still be
+            // acknowledged, so check its kind only after a failure.
             response.or_else(|error| require_pull(spec).and(Err(error)))
         })
     }

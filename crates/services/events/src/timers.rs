@@ -116,7 +116,8 @@ async fn publish_due(
             }
         }
         order::sort(&mut due);
-        // The old store may have published the timers of a backup that came due before this daemon started.
+        // A timer from a backup that came due before this daemon started may already have fired in
+        // the original store. Mark its event as a possible duplicate.
         let restore_revision = restored::last_restore_revision(store, keyspace).await?;
         let is_restored =
             |kv: &KeyValue| kv.mod_revision < restore_revision && due_ms(kv) <= started_ms;

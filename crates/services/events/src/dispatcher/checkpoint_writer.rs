@@ -49,7 +49,7 @@ pub(super) struct CheckpointWriter {
     /// The time at which the delivery first read past `read_position`.
     unsaved_scan_since_ms: Option<u64>,
     pending_dead: VecDeque<PendingDeadLetter>,
-    /// The size of the cached events in `dead`.
+    /// The size of the cached events in `pending_dead`.
     dead_bytes: usize,
     is_dirty: bool,
     is_writing: bool,

@@ -69,7 +69,7 @@ struct PullLease {
     claim: DeliveryLease,
     /// Whether the holder has appeared in `live_instances`. A new instance may pull before it does.
     holder_seen: bool,
-    /// An acknowledgement that arrived while `sent` was `None`.
+    /// An acknowledgement that arrived while `attempt` was `None`.
     deferred_ack: Option<Ack>,
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct LiveStatus {
     /// The event type patterns of the newest manifest, which may not be in effect yet.
     pub(crate) on: Vec<String>,
     pub(crate) checkpoint: Checkpoint,
-    /// The last position that was scanned. `open` counts the unfinished events up to it.
+    /// The last position that was scanned. `open_count` counts the unfinished events up to it.
     pub(crate) read_position: Position,
     pub(crate) open_count: u64,
     /// The reason why pending events are not being sent.
@@ -285,7 +285,8 @@ impl SubscriptionState {
         self.in_flight.remove(&position);
         self.inherited_leases.remove(position);
         self.pulls.remove(position);
-        // The event may be the probe that the others wait for, so they probe again.
+        // During an outage, the skipped event may be the probe that the queued attempts wait for.
+        // Resend them, or they would wait forever.
         for sent in self.outage.release_all() {
             if sent.position != position && !self.is_draining {
                 self.push(now_ms, sent, context);
@@ -400,7 +401,7 @@ impl SubscriptionState {
         };
         let was_read =
             |position: &Position| records.iter().any(|other| other.position == *position);
-        // The page also passes the events that the subscription had not read yet.
+        // The page also skips removed events that the subscription had not read yet.
         let unread = (self.delivery.read_position() < to)
             .then(|| [self.delivery.read_position().next(), to]);
         let open = positions.into_iter().filter(|position| *position <= to && !was_read(position));
@@ -410,7 +411,8 @@ impl SubscriptionState {
     }
 
     fn on_removed(&mut self, now_ms: u64, first: Position, last: Position) {
-        // Events that were read ahead are found missing one by one; the first of a run is enough for the log.
+        // Removed events that were already tracked are detected one at a time. Log only the first
+        // of a consecutive run.
         if first < last || self.writer.removed().is_none_or(|current| current.last.next() != first)
         {
             let subscription = &*self.name;
@@ -588,7 +590,7 @@ impl SubscriptionState {
         }
         let mut acked = Vec::new();
         for sent in send {
-            // A lease from a pull stays valid after the subscription gains a `to`.
+            // A pull lease stays valid after the subscription changes from pull to push.
             if self.spec.to.is_none() || self.pulls.is_leased(sent.position) {
                 acked.extend(self.pulls.on_ready(sent).map(|ack| (sent, ack)));
             } else if !self.inherited_leases.try_defer(now_ms, sent) {

@@ -36,7 +36,7 @@ pub(super) fn check_count<'a>(
 pub(super) fn check_size(
     attributes: &[(Box<str>, AttributeValue)],
 ) -> Result<(), InvalidEventError> {
-    // A percent-encoded byte takes three.
+    // Headers percent-encode other bytes, as three characters each.
     let encoded_len = |byte: u8| if byte.is_ascii_graphic() { 1 } else { 3 };
     let len = |(name, value): &(Box<str>, AttributeValue)| {
         name.len() + value.to_text().bytes().map(encoded_len).sum::<usize>()

@@ -12,7 +12,8 @@ use super::{ADMISSION_LIMIT, AppKeyspaces, QUOTA_BYTES};
 /// Free space after the quota was raised. It exceeds the largest transaction.
 const RESERVE_BYTES: u64 = QUOTA_BYTES - ADMISSION_LIMIT;
 
-/// Concurrent writes may use up a new reserve first.
+/// The maximum number of quota raises per transaction. One may not suffice, because concurrent
+/// writes can use up the new space.
 const RAISES_MAX: usize = 8;
 
 impl AppKeyspaces {

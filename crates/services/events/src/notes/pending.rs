@@ -56,8 +56,9 @@ impl Subscriptions {
         Ok(self.store.range(request, Consistency::Linearizable).await?.count as u64)
     }
 
-    /// Describes the subscriptions that an app left behind when it went down, if the manifest `app`
-    /// may have renamed one.
+    /// Warns about possible renames when an app that was down comes up again, so that there is no
+    /// previous manifest to compare with. If `app` adds a subscription, returns a note for each
+    /// stored subscription that `app` lacks and that has a backlog.
     pub(super) async fn possible_rename_notes(
         &self,
         keyspace: KeyspaceId,
@@ -79,7 +80,8 @@ impl Subscriptions {
         Ok(notes)
     }
 
-    /// Without the manifest the subscription's `on` is unknown, so events of every type count.
+    /// Describes the backlog of a subscription that is known only by its checkpoint. Its `on`
+    /// filter is unknown, so events of every type count.
     async fn stored_backlog_note(
         &self,
         keyspace: KeyspaceId,

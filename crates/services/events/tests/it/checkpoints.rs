@@ -24,7 +24,6 @@ pub(crate) async fn publish_many(harness: &EventsHarness, ids: Range<u32>, bytes
     }
 }
 
-/// Counts the writes of the checkpoint.
 async fn count_checkpoint_writes(harness: &EventsHarness) -> u64 {
     let request = RangeRequest::new(harness.keyspace().await, KeyRange::key("subscriptions/a"));
     harness.store.range(request, Consistency::Linearizable).await.unwrap().kvs[0].version

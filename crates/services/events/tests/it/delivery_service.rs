@@ -117,7 +117,7 @@ async fn seeks_by_position_and_time() {
     harness.accept(3).await;
     assert_eq!(seek(SeekTarget::Time(u64::MAX)).await.unwrap(), 3);
     assert_eq!(seek(SeekTarget::End).await.unwrap(), 3);
-    // Otherwise a mistyped position would skip pending events.
+    // A future position is rejected, because a typo would otherwise skip pending events.
     let error = seek(SeekTarget::After(Position::new(4))).await.unwrap_err();
     assert!(matches!(error, SubscriptionError::FuturePosition { .. }), "{error}");
 }

@@ -20,7 +20,7 @@ async fn start_with_two_events(manifest: &str) -> EventsHarness {
 }
 
 async fn blocked_status(harness: &EventsHarness) -> Option<BlockedStatus> {
-    // The paused clock advances once every other task is idle.
+    // Let the dispatcher catch up: the paused clock advances only once every other task is idle.
     sleep(Duration::from_millis(1)).await;
     harness.subscriptions.list(&harness.app).await.unwrap().remove(0).blocked
 }

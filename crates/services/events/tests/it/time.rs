@@ -52,8 +52,8 @@ async fn schedule_follows_overlap_policy() {
         let mut harness = EventsHarness::new(&schedule(overlap)).await;
         let first = harness.next_push().await;
         assert_eq!(first.label(), "a 2023-11-14T23:00:00Z 1");
-        // Two more times pass while the first event is unfinished. The extra second avoids a tie
-        // with the later one.
+        // The schedule comes due twice more while the first event is unfinished. The extra second
+        // avoids a race with the second time.
         tokio::time::sleep(Duration::from_secs(2 * 3600 + 1)).await;
         first.reply(OK);
         let mut delivered = Vec::new();

@@ -28,7 +28,7 @@ async fn schedule(harness: &EventsHarness, due_ms: u64, ids: &[impl AsRef<str>])
 #[tokio::test(start_paused = true)]
 async fn simultaneous_timers_fire_in_publish_order() {
     let mut harness = EventsHarness::new(WILDCARD_SUBSCRIPTION).await;
-    // More than one page, and in another order than their keys.
+    // The timers fill more than one page, and their publish order differs from their key order.
     let ids: Vec<_> = (0..150).rev().map(|id| id.to_string()).collect();
     for request in ids.chunks(50) {
         schedule(&harness, DUE_MS, request).await;

@@ -104,7 +104,7 @@ impl CheckpointCommit {
         ops.extend(unused.map(|position| {
             Op::Delete(DeleteRange::new(keyspace, KeyRange::key(copy_key(name, position))))
         }));
-        // A failed retry changes nothing that is stored.
+        // Skip a write that would change nothing, such as after a failing event has failed again.
         if ops.is_empty() && *checkpoint == *self.base {
             return Ok(Some(self.version));
         }
