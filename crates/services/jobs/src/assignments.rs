@@ -71,7 +71,8 @@ pub enum AssignmentChange {
     AppReadable { app: String },
 }
 
-/// Watches the instances that are assigned to a node. Held instances have no node yet.
+/// Watches the instances that are assigned to a node. Instances that still wait to start
+/// (`Desired::Hold`) have no node yet.
 ///
 /// The agent must report [`Exited`](synod_placement::Phase::Exited) for every instance that should
 /// stop, even if it never started, because the control loop waits for that status.

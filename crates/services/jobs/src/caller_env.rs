@@ -41,7 +41,7 @@ pub trait CallerEnvironment: Send + Sync {
 ///
 /// The environment changes only if the instances are replaced anyway, or a referenced variable has
 /// changed: a new terminal is no reason for a restart. On entry, `job` has the environment of this
-/// apply. `moves` is true if that is on another node than `old`.
+/// apply. `changes_node` is true if that is on another node than `old`.
 pub(crate) fn choose_environment(
     job: &mut Job,
     old: &Job,
@@ -61,8 +61,8 @@ pub(crate) fn choose_environment(
             caller.into_iter().flat_map(|caller| caller.changed_references(&job.spec, previous));
         variables.map(|name| format!("variable {name}")).collect()
     };
-    // This includes a job that was stopping. Its instances run until their dependents exit, and
-    // would otherwise be reused.
+    // Force a restart, even of a job that was stopping: its instances run until their dependents
+    // exit, and would otherwise be reused.
     if !reasons.is_empty() && !is_new {
         job.restart_nonce += 1;
     }

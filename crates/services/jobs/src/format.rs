@@ -2,7 +2,7 @@
 //!
 //! Each type has a separate representation that lists its serialized fields. A new field or variant
 //! therefore does not compile until it is listed here, and old data stays readable. Format versions
-//! follow the [rules of all layers](synod_controller::HasRepr), and an app with a value in a later
+//! follow the rules of [`synod_controller::VersionedRecord`], and an app with a value in a later
 //! format is left untouched. A new field is omitted while it has its default.
 //!
 //! The tests round-trip the values of earlier releases in `testdata/released`.
@@ -129,7 +129,8 @@ impl<T: HasRepr> HasRepr for BTreeMap<String, T> {
     type Repr = BTreeMap<String, T::Repr>;
 
     fn to_repr(&self) -> Self::Repr {
-        // `collect` would instantiate a sort for each value type, here and below.
+        // Use `extend` here and below to save build time: `collect` would instantiate a sort for
+        // each value type.
         let mut repr = BTreeMap::new();
         repr.extend(self.iter().map(|(name, value)| (name.clone(), value.to_repr())));
         repr

@@ -40,7 +40,8 @@ impl AppDiff {
     ) -> Result<Self, ApplyError> {
         let default = node.map(|node| snapshot.state.default_environment(node));
         let target = caller.map(CallerEnvironment::reference).or(default.as_ref());
-        // Before the path is compared: the command line retries a path conflict with `force`.
+        // Check the move before the path, because the command line retries a path conflict with
+        // `force`, which would skip this check.
         if let Some(target) = target.filter(|_| !apply.force) {
             snapshot.state.check_move(&apply.app, &target.node)?;
         }

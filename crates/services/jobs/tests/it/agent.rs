@@ -26,7 +26,8 @@ pub(crate) struct FakeAgent {
 }
 
 impl FakeAgent {
-    /// Starts an agent. Instances of the services in `fails` exit with code 3 that many times.
+    /// Starts an agent. For each `(service, count)` in `failures`, the service's first `count`
+    /// instances exit with code 3.
     pub(crate) async fn start(cluster: &JobsCluster, node: &str, failures: &[(&str, u32)]) -> Self {
         let lease = cluster.store.lease_grant(None, Duration::from_secs(100_000)).await.unwrap().id;
         let (initial, assignments) =

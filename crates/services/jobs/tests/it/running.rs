@@ -119,7 +119,8 @@ async fn update_only_touches_changed_services() {
     );
 }
 
-/// The two wait for each other: `api` for the port, `web` for `api`.
+/// The services must not deadlock: `api` waits for the port that `web` holds, and the new `web`
+/// waits for `api`.
 #[tokio::test(start_paused = true)]
 async fn fixed_port_moves_to_dependency_of_its_holder() {
     let cluster = JobsCluster::new();
