@@ -51,7 +51,8 @@ pub(crate) fn build(view: &SagaView, state: SagaState, at_ms: u64) -> CloudEvent
         .and_then(|event| event.with("correlationid", view.id.as_str()))
         .and_then(|event| event.with_data("application/json", view.to_json().get().as_bytes()));
     let event = event.expect("saga ids and names are valid event attributes");
-    // An alert for a stuck saga must not wait for a decision.
+    // Sagas that a marked event triggers wait for an operator. Stuck events stay unmarked, so that
+    // an alerting saga runs at once.
     event.mark_restored(view.resumed_ms.is_some() && state != SagaState::Stuck)
 }
 

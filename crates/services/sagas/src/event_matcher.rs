@@ -49,8 +49,8 @@ pub(crate) struct EventMatcher {
     awaited_types: BTreeSet<Vec<u8>>,
     /// The names of expect-only sagas, by event type.
     expect_only_sagas: BTreeMap<String, BTreeSet<String>>,
-    /// Pairs of the id derived from a saga's subject and its real id, for sagas whose id comes from
-    /// a correlation id.
+    /// Pairs of (id derived from the subject, real id). They let an event match by subject an
+    /// expect-only saga whose real id comes from a correlation id.
     aliases: BTreeSet<(String, Arc<str>)>,
 }
 

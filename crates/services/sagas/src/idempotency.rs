@@ -226,7 +226,8 @@ impl IdempotencyCheck {
         }
     }
 
-    /// Whether the response has an id: a `Location`, or digits whose change counts as a mismatch.
+    /// Returns whether the response contains an id: either a `Location` header, or a field that
+    /// `compare_ids` reports once all digits of the body are altered.
     fn has_id(&self, response: &ObservedResponse) -> bool {
         let other =
             |byte: &u8| if byte.is_ascii_digit() { b'1' + (byte - b'0') % 9 } else { *byte };

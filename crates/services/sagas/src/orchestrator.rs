@@ -202,7 +202,8 @@ impl Orchestrator {
         }
     }
 
-    /// A restore under a running daemon ends the watch, and invalidates all state in memory.
+    /// Rereads the restore marker, and drops all state in memory if it has changed. A restore under
+    /// a running daemon ends the watch, so this runs before each snapshot.
     async fn check_restore(&mut self) {
         let restore = RestoreMarker::read_with_retry(&*self.store, self.keyspace).await;
         if std::mem::replace(&mut self.restore_marker, restore) != restore {

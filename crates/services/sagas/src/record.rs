@@ -40,7 +40,7 @@ pub(crate) struct SagaRecord {
     pub(crate) start_position: Position,
     /// Whether the store has a stuck marker for the saga.
     pub(crate) is_marked_stuck: bool,
-    /// The timebase of its times. Release 0.2.0 stores none.
+    /// The timebase of the saga's timestamps. Release 0.2.0 stores none.
     pub(crate) timebase: Option<Timebase>,
     pub(crate) machine: SagaMachine,
     pub(crate) details: Vec<StepDetails>,
@@ -70,7 +70,7 @@ pub(crate) struct StepDetails {
     /// The event for this step, if it arrived before the step started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) early: Option<Box<EarlyEvent>>,
-    /// Whether it was approved or skipped by a request that named no step.
+    /// Whether the step was approved or skipped by a request that named no step.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) unnamed: bool,
 }
@@ -175,7 +175,8 @@ impl SagaRecord {
         }
     }
 
-    /// Converts its times to `timebase`. Returns whether the record has changed.
+    /// Converts the saga's timestamps to `timebase`, which shifts them if the wall clock was set
+    /// since they were stored. Returns whether the record has changed.
     pub(crate) fn convert_to_timebase(&mut self, timebase: Timebase) -> bool {
         match self.timebase.and_then(|stored| timebase.jump_ms(stored)) {
             Some(0) => return false,

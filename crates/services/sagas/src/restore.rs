@@ -1,7 +1,8 @@
-//! Finds the sagas that a restored backup contained.
+//! Suspends sagas that were restored from a backup, because their steps may have run after the
+//! backup was taken.
 //!
-//! A restore writes one marker into the app's keyspace. Every writer of a saga applies the marker first, so a saga
-//! that was written after the marker has the restore in its journal.
+//! A restore writes one marker into the app's keyspace. Every writer of a saga checks the marker
+//! first, so a saga that was written after the marker already has the restore in its journal.
 
 use synod_controller::{CorruptValueError, StoreBackoff};
 use synod_events::RESTORE_MARKER;

@@ -80,7 +80,7 @@ pub(crate) async fn insert_record(
         Op::Put(Put::new(keyspace, key, record.encode())),
     ];
     let txn = Txn::new(ops).when(is_new);
-    // A nested saga is part of work that was already admitted.
+    // A nested saga continues work that was already admitted, so it may exceed the app's quota.
     let result = match id::parent(id) {
         Some(_) => AppKeyspaces::commit_raising_quota(store, txn).await,
         None => store.txn(txn).await,

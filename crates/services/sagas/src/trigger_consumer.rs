@@ -1,7 +1,8 @@
-//! Starts the sagas that have `on`.
+//! Starts the sagas that events trigger, which have `on` in the manifest.
 //!
-//! Each commit starts a batch of sagas and advances the checkpoint. A saga's id comes from its event, so an event that is
-//! read again starts nothing twice. While the app's keyspace is full, events wait on disk.
+//! Each commit starts a batch of sagas and advances the checkpoint. A saga's id comes from its
+//! event, so an event that is read again starts nothing twice. While the app's keyspace is full,
+//! events wait on disk.
 
 mod backfill;
 pub(crate) mod backlog;
@@ -218,7 +219,8 @@ impl TriggerConsumer {
             Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {}
             result => return result,
         }
-        // A saga of the batch has already ended, and the error does not identify it.
+        // A saga of the batch has already ended, and the error does not identify it, so start them
+        // one by one.
         let start = |op| store.txn(Txn::new(vec![op]).when(checkpoint.unchanged_condition()));
         let singles: Vec<_> = ops.into_iter().map(start).collect();
         for result in join_all(singles).await {

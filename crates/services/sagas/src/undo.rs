@@ -23,6 +23,10 @@ use crate::restore::RestoreMarker;
 use crate::start::{SagaRequestOutcome, insert_record};
 
 /// Starts undoing a saga that is running, done or given up.
+///
+/// A saga that has ended is recreated from its end event, on the condition that it has not ended
+/// again since. A saga restored from a backup is suspended, and the undo resumes it. The write may
+/// exceed the app's quota, because an undo must always be possible.
 pub(crate) async fn undo_saga(
     store: &dyn Store,
     keyspace: KeyspaceId,

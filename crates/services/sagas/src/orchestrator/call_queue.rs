@@ -54,7 +54,8 @@ impl Orchestrator {
                     running.queued_requests.iter().position(|queued| *queued == request)
             {
                 running.queued_requests.remove(index);
-                // The saga may have been renewed, and call another service now.
+                // Look up the target again, because a retry with `renew` may have pointed the step
+                // at another service.
                 self.dispatch(&id, request);
             }
         }

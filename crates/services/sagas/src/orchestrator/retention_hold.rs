@@ -1,4 +1,5 @@
-//! Keeps retention from removing events that waiting sagas have not processed, also while the app is down.
+//! Keeps retention from removing events that waiting sagas have not processed, also while the app
+//! is down. The *hold* is a key with the position after which retention must keep all events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -312,7 +312,8 @@ fn apply(
 /// An equal request that comes this much later is a new decision, not a retry.
 const DUPLICATE_WINDOW_MS: u64 = 300_000;
 
-/// Fails if an equal request without a step was just applied. A client's retry would otherwise decide `next` too.
+/// Fails if the same decision, also without a step name, was just applied to an earlier step. A
+/// client's retry would otherwise approve or skip the step `next` too.
 fn reject_duplicate(
     record: &SagaRecord,
     now_ms: u64,

@@ -176,7 +176,8 @@ impl Sagas {
                 let Ok(event) = CloudEvent::from_record(record) else { continue };
                 let saga = event.source().rsplit('/').next().unwrap_or_default();
                 let Some(id) = event.attribute("correlationid") else { continue };
-                // Clients can publish the type, but cannot write to the saga's stream.
+                // Check the stream too: clients can publish events of this type, but cannot write
+                // to a saga's stream.
                 if *record.stream == *end_event::stream(&id).as_bytes()
                     && let EventData::Json(view) = event.data()
                     && seen.insert(id.to_string())

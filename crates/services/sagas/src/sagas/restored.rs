@@ -14,7 +14,7 @@ use crate::id;
 use crate::record::{SAGAS_PREFIX, SagaRecord, key};
 use crate::restore::RestoreMarker;
 
-/// Concurrent decisions share a commit.
+/// The number of decisions in flight. The store commits concurrent writes together.
 const CONCURRENCY: usize = 64;
 
 /// A decision for all restored sagas of an app.

@@ -1,4 +1,5 @@
-//! Upgrades sagas that were started by 0.2.0.
+//! Creates the copies of nested sagas' end events that release 0.2.0 did not write. See
+//! [`crate::nested_ends`].
 
 use synod_events::AppKeyspaces;
 use synod_store::{Compare, KeyCheck, KeyRange, KeyspaceId, Store, Txn};

@@ -15,7 +15,7 @@ use crate::record::{SagaRecord, key};
 use crate::start::MAX_INPUT_BYTES;
 use crate::{end_event, event_matcher, id};
 
-/// Bounds on one commit. The last saga may exceed the bytes.
+/// The limits of one commit. The last saga of a batch may exceed the byte limit.
 const BATCH_LEN: usize = 128;
 const BATCH_BYTES: u64 = 1 << 20;
 

@@ -56,8 +56,9 @@ impl TriggerSet {
         self.from.is_empty() && self.retired.is_empty()
     }
 
-    /// Puts a manifest's sagas in force for the events after position `last`. Returns the names of the triggers that had
-    /// to be dropped with unprocessed events, because their definitions were not stored.
+    /// Activates a manifest's triggers for the events after position `last`. Returns the names of
+    /// the triggers that had to be dropped with unprocessed events, because their definitions were
+    /// not stored.
     pub(super) fn declare(&mut self, sagas: &BTreeMap<String, SagaSpec>, last: u64) -> Vec<String> {
         let mut old = std::mem::take(self);
         self.processed_through = if old.is_empty() { last } else { old.processed_through };

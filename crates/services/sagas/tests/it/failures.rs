@@ -241,7 +241,8 @@ async fn s10_attempts_and_backoff_survive_restart() {
     assert!(failed.elapsed() > Duration::from_secs(25), "{:?}", failed.elapsed());
 }
 
-/// Uses fewer sagas than the original failure, because the limit does not depend on their number.
+/// Uses fewer sagas than the failure report from another engine, because the limit does not depend
+/// on their number.
 #[tokio::test(start_paused = true)]
 async fn s23_limits_concurrency_after_restart() {
     let manifest = "[saga.tip]\nsteps = [{ name = 'tip', call = 'payment:/tip' }]";

@@ -235,7 +235,6 @@ impl SagaTestApp {
         self.store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
     }
 
-    /// Returns the types of the events in a stream.
     pub(crate) async fn stream_event_types(&self, name: &str) -> Vec<String> {
         let records = self.records().await.into_iter();
         let records = records.filter(|stored| *stored.stream == *name.as_bytes());

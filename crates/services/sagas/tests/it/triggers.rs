@@ -77,6 +77,8 @@ async fn serve_all(app: &mut SagaTestApp) -> BTreeSet<String> {
     calls
 }
 
+/// Returns the `SAGA PATH` labels of the calls that the original [`BILL`] definition makes for the
+/// events at `positions`.
 fn old_calls(positions: impl Iterator<Item = u64>) -> BTreeSet<String> {
     positions.map(|position| format!("bill.~{position} /old")).collect()
 }

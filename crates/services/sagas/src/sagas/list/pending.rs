@@ -106,8 +106,8 @@ impl Sagas {
         })
     }
 
-    /// Puts the `on` keys of the app's stored manifest in force for all events published from now
-    /// on.
+    /// Activates the saga triggers (`on`) of the app's stored manifest for all events published
+    /// from now on.
     ///
     /// # Errors
     /// Fails if the store fails.
