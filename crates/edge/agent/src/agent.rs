@@ -151,7 +151,7 @@ impl Agent {
     /// Fails if the data directory is unusable, or if the store fails or stops.
     pub fn run(mut options: AgentOptions) -> BoxFuture<'static, Result<(), Error>> {
         Box::pin(async move {
-            // Shims have other working directories.
+            // Make the path absolute, because shims run in other working directories.
             options.data_dir = std::path::absolute(&options.data_dir)
                 .map_err(|source| Error::DataDir { path: options.data_dir, source })?;
             create_directories(&options.data_dir)?;
@@ -420,6 +420,7 @@ impl Drop for CancelOnDrop {
     }
 }
 
+/// Notifies the agent's loop when an instance task finishes or panics.
 struct TaskFinishedGuard {
     finished_tx: mpsc::Sender<InstanceKey>,
     key: InstanceKey,

@@ -21,7 +21,7 @@ pub(crate) async fn files_unchanged(assignment: &Assignment) -> bool {
             sources.youngest_ms.is_some_and(|applied_ms| changed_ms <= applied_ms)
         })
     };
-    // This blocks only briefly, so it need not be in the task tree.
+    // This blocks only briefly, so `Tasks` need not track or cancel it.
     tokio::task::spawn_blocking(check).await.unwrap_or(false)
 }
 
@@ -45,7 +45,7 @@ pub fn latest_change_ms(dir: &Path, sources: &Sources) -> Option<u64> {
         }
     }
     for (tree, files) in &sources.trees {
-        // An entry named after its tree represents installed packages.
+        // Skip the entry named after its tree: it stands for installed packages and is not a file.
         files.keys().filter(|name| *name != tree).try_for_each(|name| visit(name))?;
     }
     Some(latest_ms)

@@ -43,7 +43,7 @@ fn archive(directory: &InstanceDirectory) -> io::Result<()> {
     else {
         return Ok(());
     };
-    // An id is `<service>-<slot>-<revision>`.
+    // An id is `<service>-<slot>-<serial>`.
     let Some(service) = id.rsplitn(3, '-').nth(2) else { return Ok(()) };
     let last = InstanceDirectory::new(&archive_dir(data_dir), &app, service);
     // The environment may contain secrets.

@@ -1,7 +1,8 @@
 //! Runs and probes the instances of a node.
 //!
-//! The agent makes its node match the desired state under `instances/`: it starts, monitors and
-//! stops instances, and reports their status under `status/`. Reconciliation makes all decisions.
+//! The agent makes its node match the desired state under the store's `instances/` prefix: it
+//! starts, monitors and stops instances, and reports their status under `status/`. It does not
+//! decide which instances run; [`synod_placement::reconcile`] does.
 //!
 //! - [`Agent`] runs in the daemon. It reads assignments, and writes statuses and registrations.
 //! - [`synod_shim`] is one small process per instance. It outlives the daemon, writes the

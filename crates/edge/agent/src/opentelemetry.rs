@@ -25,7 +25,7 @@ pub(crate) fn inject(
         // Header values are URL-encoded. Names are lowercase, as gRPC requires.
         ("EXPORTER_OTLP_HEADERS", headers(token)),
         ("EXPORTER_OTLP_PROTOCOL", "http/protobuf".to_owned()),
-        // The default of the specification, but not of every SDK.
+        // Name each exporter: `otlp` is the specification's default, but not every SDK's.
         ("LOGS_EXPORTER", "otlp".to_owned()),
         ("METRICS_EXPORTER", "otlp".to_owned()),
         // By default, the Node.js SDK queries the metadata services of four clouds on each start,

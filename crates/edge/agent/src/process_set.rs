@@ -1,4 +1,7 @@
 //! Finds and kills all processes of an instance. It counts as exited only once they are gone.
+//!
+//! The processes are recognized by their cgroup, if there is one, and by their *mark*: a random
+//! value in an environment variable that they all inherit.
 
 use std::collections::BTreeSet;
 use std::io;

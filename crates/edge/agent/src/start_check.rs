@@ -130,7 +130,7 @@ pub(crate) fn find_program(
 }
 
 /// Assigns each port its fixed number, which must be free, or else a free number that is not
-/// `used`.
+/// reserved.
 pub(crate) fn choose_ports(
     ports: &[Port],
     is_reserved: impl Fn(u16) -> bool,

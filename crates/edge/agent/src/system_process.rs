@@ -108,7 +108,7 @@ impl SystemProcess {
     /// Fails if the process cannot be stopped.
     pub async fn stop(self) -> io::Result<()> {
         let directory = self.shim_directory();
-        // This blocks for a few seconds at most, so it need not be in the task tree.
+        // This blocks for a few seconds at most, so `Tasks` need not track or cancel it.
         tokio::task::spawn_blocking(move || offline::stop(&directory, Some(STOP_GRACE))).await?
     }
 

@@ -196,7 +196,7 @@ mod tests {
         let mut command = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let token = registry.app_token("shop", Process::find(command.id()).unwrap());
         assert_eq!(registry.verify_app_token(token.as_bytes()).as_deref(), Some("shop"));
-        // Closes its standard input.
+        // `wait` closes the standard input of `cat`, which then exits.
         command.wait().unwrap();
         assert_eq!(registry.verify_app_token(token.as_bytes()), None);
         assert_eq!(

@@ -408,7 +408,7 @@ impl InstanceTask {
     async fn kill_orphans(&mut self, processes: &ProcessSet) {
         loop {
             let (processes, directory) = (processes.clone(), self.directory.clone());
-            // This blocks for a few seconds at most, so it need not be in the task tree.
+            // This blocks for a few seconds at most, so `Tasks` need not track or cancel it.
             let result = tokio::task::spawn_blocking(move || processes.kill_all(&directory)).await;
             let Err(error) = result.unwrap_or_else(|error| Err(error.into())) else { return };
             let reason = Some(one_line(&error.to_string()));

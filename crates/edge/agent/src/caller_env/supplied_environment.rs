@@ -135,7 +135,8 @@ impl SuppliedEnvironment {
             references(service).filter(|reference| self.value(*reference) != old.value(*reference));
         let mut changed: BTreeSet<&str> = referenced.map(|reference| reference.name).collect();
         let name = service.name.as_str();
-        // Adding or removing `env_file` already counts as a change of its own.
+        // Compare only if both have an `env_file`: adding or removing one already changes the
+        // service's spec.
         if old.env_files.contains_key(name) && self.env_files.contains_key(name) {
             let current: BTreeSet<_> = self.env_file_variables(name).collect();
             let before: BTreeSet<_> = old.env_file_variables(name).collect();

@@ -1,6 +1,7 @@
-//! Removes the caller's values from the output of a failed check.
+//! Hides environment values, which may be secret, in the output of a failed probe.
 //!
-//! That output becomes the instance's reason, which is written to the store, its backups and the timeline.
+//! That output becomes the reason in the instance's status, which is written to the store, its
+//! backups and the timeline.
 
 use std::cmp::Reverse;
 use std::io;
@@ -12,10 +13,12 @@ use synod_spec::TemplateSegment;
 use crate::assignment_record::AssignmentRecord;
 use crate::caller_env::instance_environment;
 
-/// Shorter values, such as ports and `false`, occur in any message by chance.
+/// The minimum length of a masked value. Shorter ones, such as ports and `false`, occur in any
+/// message by chance.
 const VALUE_BYTES_MIN: usize = 6;
 
-/// Variables that describe the instance or its user. Messages are much clearer with their values.
+/// Variables that are not masked. They describe the instance or its user, and messages are much
+/// clearer with their values.
 const PUBLIC_VARIABLES: [&str; 11] = [
     "HOME",
     "LOGNAME",
@@ -41,7 +44,8 @@ impl SecretMask {
         environment.retain(|name, _| !PUBLIC_VARIABLES.contains(&name.as_str()));
         let record: Option<AssignmentRecord> = directory.assignment()?;
         for (name, text) in record.iter().flat_map(|record| &record.service.env) {
-            // The manifest is in the store anyway.
+            // Do not mask values that the manifest itself contains, because it is in the store
+            // anyway.
             if !text.segments.iter().any(|segment| matches!(segment, TemplateSegment::Env { .. })) {
                 environment.remove(name);
             }
@@ -53,10 +57,12 @@ impl SecretMask {
     fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut texts = Vec::new();
         for (name, value) in variables {
-            // A reason is one trimmed line of the output.
+            // Mask each trimmed line of the value separately, because a reason quotes only one such
+            // line.
             let lines = value.lines().map(str::trim).filter(|line| line.len() >= VALUE_BYTES_MIN);
             texts.extend(lines.map(|line| (line.to_owned(), format!("${{{name}}}"))));
-            // Client libraries quote parts of a URL, some after decoding them.
+            // Also mask a URL's password on its own: client libraries quote parts of a URL, some
+            // after decoding them.
             if let Some(password) = url_password(&value) {
                 let forms = [password.to_owned(), percent_decode(password)];
                 texts.extend(forms.map(|form| (form, "***".to_owned())));

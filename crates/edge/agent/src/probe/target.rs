@@ -143,7 +143,7 @@ impl ProbeTarget {
     async fn probe_exec(&self, command: &str) -> Result<(), HealthCheckError> {
         let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
         let instance = self.instance.clone();
-        // This blocking work finishes on its own, so it need not be in the task tree.
+        // This blocking work finishes on its own, so `Tasks` need not track or cancel it.
         let shell =
             spawn_blocking(move || instance_command(&data_dir, &app, &instance, "/bin/sh")).await;
         let shell = shell.unwrap_or_else(|error| Err(error.into()));
@@ -162,7 +162,7 @@ impl ProbeTarget {
         Err(HealthCheckError { failure, text: self.mask(text).await })
     }
 
-    /// Removes the caller's values from text that the instance or a check produced.
+    /// Hides environment values, which may be secret, in the output of the instance or a probe.
     async fn mask(&self, output: String) -> String {
         let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
         let instance = self.instance.clone();

@@ -14,6 +14,7 @@ fn tcp() -> Probe {
     probe(ProbeAction::Tcp { port: "http".into() })
 }
 
+/// An HTTP server that returns 200 if the requested path exists as a file, and 503 otherwise.
 const FILE_CHECK_SERVER: &str = "exec python3 -u -c '
 import http.server, os
 class Handler(http.server.BaseHTTPRequestHandler):

@@ -45,8 +45,9 @@ impl InstanceTask {
         }
     }
 
-    /// Drives an instance whose record is missing or corrupt. Searches for its processes before
-    /// starting it, because it may still be running and a second copy would use the same files.
+    /// Drives an instance that has no readable record: it is new, or its record is lost or corrupt.
+    /// Searches for its processes before starting it, because it may still be running and a second
+    /// copy would use the same files.
     pub(crate) async fn run_without_record(mut self, assignment: Option<Assignment>) {
         let found = self.find_processes().await;
         let never_ran = self.status.pid.is_none() && self.status.exit.is_none();
@@ -97,7 +98,7 @@ async fn kill_stale_probes(record: &AssignmentRecord) {
     let is_command = |probe: &Probe| matches!(probe.action, ProbeAction::Exec { .. });
     if [ready, live, start].into_iter().flatten().any(is_command) {
         let processes = record.processes.clone();
-        // This blocks for a few seconds at most, so it need not be in the task tree.
+        // This blocks for a few seconds at most, so `Tasks` need not track or cancel it.
         let _ = tokio::task::spawn_blocking(move || processes.kill_probes()).await;
     }
 }

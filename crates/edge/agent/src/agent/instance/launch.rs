@@ -232,7 +232,8 @@ impl InstanceTask {
     ) -> Result<(ShimLink, ShimStatus), std::io::Error> {
         self.status.reason = None;
         self.write_records(record, &spec.environment)?;
-        // A value from `.env` may be only a part of a variable or of an argument.
+        // Save the referenced values, so that `SecretMask` can hide them in probe output. The saved
+        // environment is not enough: a value may be only a part of a variable or of an argument.
         let values: BTreeMap<_, _> = references(&record.service)
             .filter_map(|reference| {
                 Some((
