@@ -58,7 +58,8 @@ pub fn title(span: &Span) -> String {
         return format!("{} failed{reason}", span.name);
     }
     let title = match subject(span) {
-        // A statement's span is named after its first word.
+        // A database span is named after its statement's first word, such as `SELECT`, so the
+        // statement alone is enough.
         Some(subject) if subject.to_lowercase().starts_with(&span.name.to_lowercase()) => subject,
         Some(subject) => format!("{} {subject}", span.name),
         None => span.name.clone(),

@@ -34,7 +34,8 @@ pub fn messages_by_span(
 }
 
 impl SpanMessage {
-    /// `known` holds the exceptions that span events already report.
+    /// Converts a log record. Omits its exception if that is in `reported_exceptions`, which span
+    /// events already show.
     fn from_record(log: Log, reported_exceptions: &HashSet<String>) -> Self {
         let (prefix, level) = match log.severity {
             17.. => ("ERROR ", Some(LogLevel::Error)),

@@ -43,7 +43,7 @@ impl<'a> SpanTree<'a> {
     pub fn preorder(&self) -> Vec<(usize, usize)> {
         let mut visited = vec![false; self.spans.len()];
         let mut order = Vec::with_capacity(self.spans.len());
-        // Spans in a cycle are unreachable from the roots.
+        // After the roots, try every span, because spans in a cycle are unreachable from the roots.
         for root in self.roots.iter().copied().chain(0..self.spans.len()) {
             let mut stack = vec![(0, root)];
             while let Some((depth, index)) = stack.pop() {
@@ -76,8 +76,8 @@ impl<'a> SpanTree<'a> {
             let mut until_us = time.end;
             for child in children {
                 let span = &self.spans[child];
-                // Only the first child may outlast its parent. Any other overlapping child ran
-                // concurrently with one on the path.
+                // Only the child that ended last may outlast its parent. Any other child that ends
+                // after `until_us` ran concurrently with one on the path.
                 let is_concurrent = span.end_us() > until_us && until_us < time.end;
                 let within = span.start_us.max(time.start)..span.end_us().min(until_us);
                 if is_concurrent || within.is_empty() {
