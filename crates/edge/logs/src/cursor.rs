@@ -34,6 +34,8 @@ pub(crate) struct SlotCursor {
     end: Option<EndPosition>,
 }
 
+/// The most recently read record, from which a gap notice takes its time, instance and size
+/// estimate.
 #[derive(Debug, Default)]
 struct LastRecord {
     at_us: u64,
@@ -60,8 +62,8 @@ struct EndPosition {
 }
 
 impl SlotCursor {
-    /// Creates a cursor at the slot's oldest record. With `whole`, a line that was returned in part
-    /// is returned again in full once it is complete.
+    /// Creates a cursor at the slot's oldest record. With `whole_lines`, a line that was returned
+    /// in part is returned again in full once it is complete.
     pub(crate) fn new(directory: PathBuf, service: String, slot: u32, whole_lines: bool) -> Self {
         Self {
             joiner: LineJoiner::new(service.clone(), slot, whole_lines),

@@ -108,7 +108,7 @@ fn detect_level(text: &str) -> Option<LogLevel> {
         let word = part.trim_end_matches(|character: char| !character.is_ascii_alphabetic());
         let after = part[word.len()..].chars().next().unwrap_or(' ');
         let preceding = std::mem::replace(&mut before, after);
-        // An ANSI colour code ends with `m`.
+        // Strip the `m` that ends an ANSI colour code just before the level.
         let upper = word.trim_start_matches('m');
         let is_upper = upper.len() > 2 && upper.bytes().all(|byte| byte.is_ascii_uppercase());
         match word {

@@ -25,7 +25,7 @@ struct OpenLine {
     instance: String,
     stream: LogStream,
     at_us: u64,
-    /// The text not yet emitted or, with `whole`, the entire line so far.
+    /// The text not yet emitted or, with `whole_lines`, the entire line so far.
     text: Vec<u8>,
     /// Whether the last record ended because the instance had paused.
     paused: bool,
