@@ -256,7 +256,8 @@ async fn handle(
     Ok(Response::from_parts(parts, ResponseContent::Upstream(body)))
 }
 
-/// A request must not be reported as unsent if an earlier, `interrupted` attempt may have reached an instance.
+/// Chooses the error to report. Prefers that of an `interrupted` attempt, which may have reached an
+/// instance, if the `last` one would imply that the request was never sent.
 fn reported_cause(last: ErrorCause, interrupted: Option<Box<ErrorCause>>) -> ErrorCause {
     match (&last, interrupted) {
         (ErrorCause::Timeout { .. } | ErrorCause::UpstreamFailed { .. }, _) | (_, None) => last,

@@ -1,11 +1,13 @@
 //! Keeps a proxy in sync with the store.
 //!
 //! A single loop reads the store's objects, compiles them into a configuration, swaps it in, binds
-//! and closes the stable listeners, and records their addresses. It publishes the revision as
-//! applied once the withdrawn endpoints have finished their requests. The loop is level-triggered:
-//! after compaction or an error it rereads the state, and never depends on seeing every change.
+//! and closes the listeners at the stable addresses of services and routes, and records their
+//! addresses. It publishes the revision as applied once the withdrawn endpoints have finished their
+//! requests. The loop is level-triggered: after compaction or an error it rereads the state, and
+//! never depends on seeing every change.
 //!
-//! An invalid object is skipped and listed in [`Gateway::rejected_objects`]. The other objects still apply.
+//! An invalid object is skipped and listed in [`Gateway::rejected_objects`]. The other objects
+//! still apply.
 
 mod address_book;
 mod compile;

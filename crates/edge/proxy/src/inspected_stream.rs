@@ -37,7 +37,7 @@ const LINGER_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct InspectedStream {
     socket: TcpStream,
-    /// Bytes received but not yet passed to hyper. The first `released` of them are validated.
+    /// Bytes received but not yet passed to hyper. The first `released_len` of them are validated.
     pending: BytesMut,
     released_len: usize,
     stage: ReadStage,
@@ -55,7 +55,7 @@ pub(crate) struct InspectedStream {
     linger: Option<Pin<Box<Sleep>>>,
     /// Unwritten interim responses, which precede any other output.
     interim: Vec<u8>,
-    /// For HTTP/2.
+    /// Detects an oversized initial window. `None` for HTTP/1.1.
     window_check: Option<WindowCheck>,
 }
 

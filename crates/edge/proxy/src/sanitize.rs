@@ -185,7 +185,8 @@ fn strip_nominated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
 }
 
 fn strip(headers: &mut HeaderMap, mut should_remove: impl FnMut(&str, HeaderRule) -> bool) {
-    // Most requests have nothing to remove, or a single `Http1Connection`.
+    // Searching again after each removal is cheap: most requests have nothing to remove, or only a
+    // `Connection` header.
     let mut is_removed =
         |name: &&HeaderName| should_remove(name.as_str(), header_rule(name.as_str()));
     while let Some(name) = headers.keys().find(&mut is_removed) {

@@ -201,7 +201,8 @@ impl SpanRecorder {
 impl RequestTrace {
     /// Propagates the trace in the upstream request's headers.
     pub(crate) fn inject(&self, headers: &mut HeaderMap) {
-        // A parent span that may never be recorded would split the trace.
+        // Keep the client's header unless the gateway's span is certain to be recorded. A missing
+        // parent span would split the trace.
         if self.parent.is_some() && !self.is_in_sample {
             return;
         }
@@ -220,8 +221,8 @@ impl RequestTrace {
         headers.insert(X_SYNOD_TRACE, id);
     }
 
-    /// Prepares a later span for the same request, outside the sample. Given `random`, it becomes a
-    /// child of the span already recorded.
+    /// Prepares a later span for the same request, such as for a truncated response. If the request
+    /// already has a span, `random` gives the new span's ID, and it becomes a child of the first.
     pub(crate) fn prepare_follow_up(&mut self, random: Option<u64>) {
         self.is_in_sample = false;
         if let Some(random) = random {

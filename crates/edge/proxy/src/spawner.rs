@@ -1,4 +1,4 @@
-//! A hyper executor that spawns HTTP/2 tasks in the task tree.
+//! A hyper executor that spawns HTTP/2 tasks under [`Tasks`], so that shutdown waits for them.
 
 use std::future::Future;
 

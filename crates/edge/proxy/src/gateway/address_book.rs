@@ -147,7 +147,8 @@ impl GatewayAddressBook {
             .filter_map(|store_key| Some((store_key.clone(), app_of(store_key)?)));
         let gone: Vec<_> = gone.filter(|(_, app)| is_gone(app)).collect();
         for (store_key, app) in gone {
-            // The app may have been started again, and the node may have recorded a new address.
+            // Delete only if the app is still absent: it may have been started again, and the node
+            // may have recorded a new address.
             let app = KeyRange::key(keys::app(&app));
             let is_gone = Compare { keyspace: SYNOD, range: app, check: KeyCheck::Absent };
             let delete = Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(&*store_key)));

@@ -36,7 +36,8 @@ pub(super) fn bind(
     } else if let Some(shared) = recorded.shared_address(key)
         && let Ok(bound) = proxy.listen(&name, shared.socket_addr())
     {
-        // If binding fails, the address belongs to another node on this machine.
+        // Reuse the first release's address. If binding it fails, another node on this machine has
+        // it, and a new port is chosen below.
         return Ok(bound);
     }
     let reserved = recorded.reserved_ports();

@@ -1,4 +1,5 @@
-//! Publishes the gateway's routed and applied revisions.
+//! Publishes the gateway's progress, which agents wait for. A store revision is *routed* once
+//! requests follow it, and *applied* once the endpoints that it removed have also drained.
 
 use std::collections::VecDeque;
 use std::future::pending;

@@ -32,8 +32,8 @@ use crate::{
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of consecutive idle polls after which a data plane counts as hung.
 const HANG_POLLS: u32 = 3;
-/// The threshold before the first message. It is higher, because a data plane with too many
-/// connections pauses before it accepts the daemon's.
+/// Replaces [`HANG_POLLS`] until the data plane has sent `Hello`. It is higher, because a data
+/// plane with too many connections pauses before it accepts the daemon's.
 const HANG_POLLS_BEFORE_HELLO: u32 = 7;
 
 /// The number of service and route entries at which all totals are reset. Entries of removed apps
@@ -288,8 +288,8 @@ impl DataPlaneView {
 }
 
 impl ControlConnection {
-    /// Connects to the data plane at `socket` and reads its `Hello`. `number` identifies the data
-    /// plane. Kills it if it hangs.
+    /// Connects to the data plane at `socket` and reads its `Hello`. `plane_number` identifies the
+    /// data plane. Kills it if it hangs.
     ///
     /// # Errors
     /// Fails if no data plane responds.
