@@ -40,7 +40,7 @@ pub struct ShimLauncher {
 }
 
 impl ShimLauncher {
-    /// `shim` is the program and first arguments that run a shim.
+    /// Creates a launcher. `shim_command` is the program and first arguments that run a shim.
     pub fn new(shim_command: Vec<OsString>) -> Self {
         Self { shim_command }
     }

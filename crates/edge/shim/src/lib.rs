@@ -1,22 +1,22 @@
 //! The shim, a process that supervises one instance, and its clients.
 //!
-//! An instance must outlive the daemon, never block on it, and never exit unnoticed. Each instance is
-//! therefore the child of a shim: the same binary, running [`main`] on one thread without a runtime.
-//! The shim
+//! An instance must outlive the daemon, never block on it, and never exit unnoticed. Each instance
+//! is therefore the child of a shim: the same binary, running [`main`] on one thread without a
+//! runtime. The shim
 //!
-//! - starts the program of a [`ShimSpec`] in its own process group and control group, and adopts its
-//!   orphans. The kernel kills the program if the shim dies;
+//! - starts the program of a [`ShimSpec`] in its own process group and control group, and adopts
+//!   its orphans. The kernel kills the program if the shim dies;
 //! - writes the program's output to the log of its slot;
 //! - holds the lock on the instance's data directory, even if the program closes its descriptors;
 //! - serves the [`protocol`] on a socket and on the connection that it inherited;
 //! - stops the instance on request, with a signal and, after the grace period, with `SIGKILL`;
 //! - syncs an [`ExitRecord`] to the [`InstanceDirectory`], and exits.
 //!
-//! Restarts and probes are the agent's job, with one exception: if both the data plane and the daemon
-//! have died, the data plane's shim executes the data plane again, which then starts the daemon.
+//! Restarts and probes are the agent's job, with one exception: if both the gateway and the daemon
+//! have died, the gateway's shim executes the gateway again, which then starts the daemon.
 //!
-//! A driver starts a shim with [`ShimLauncher`] and controls it through a [`ShimLink`]. Code without
-//! a runtime uses a [`BlockingLink`].
+//! The agent starts a shim with [`ShimLauncher`] and controls it through a [`ShimLink`]. Code
+//! without a runtime uses a [`BlockingLink`].
 
 mod background;
 mod blocking_link;

@@ -37,8 +37,8 @@ const KILL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay between scans for processes that still need the stop signal. Orphans are reparented to
 /// the shim without notification.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time allowed for a signal to take effect that the main process forwarded before it exited
-/// normally.
+/// The delay before the shim signals the main process's group after that process exited normally.
+/// It may have forwarded the signal, which needs time to take effect.
 const FORWARDING_DELAY: Duration = Duration::from_secs(1);
 /// This long before the kill, the shim signals every process that it has not signalled yet.
 const FINAL_SIGNAL_LEAD: Duration = Duration::from_secs(2);
@@ -501,6 +501,8 @@ impl ShimSupervisor {
             .min()
     }
 
+    /// Returns the time at which the instance is stopped because no daemon has been connected for
+    /// too long.
     fn orphan_at(&self) -> Option<Instant> {
         let after = Duration::from_millis(self.spec.orphan_after_ms?);
         if self.stop_reason.is_some() || self.finished {
