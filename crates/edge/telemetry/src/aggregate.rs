@@ -92,7 +92,8 @@ pub(crate) fn downsample(
     step_us: u64,
     hits_max: usize,
 ) -> Result<Vec<SearchHit>, QueryError> {
-    // One export may have several rows of a name.
+    // A bucket keeps all rows with its newest timestamp, because one export may have several rows
+    // of a name. The trace column holds a counter's start time, so a reset starts a new bucket.
     let mut newest: HashMap<_, Vec<SearchHit>> = HashMap::new();
     scan_blocks(sources, filter, |source, columns, rows| {
         let names: Vec<_> = columns.keys.iter().map(|key| hash(&key.name)).collect();

@@ -29,7 +29,6 @@ struct SliceFile {
     file: Arc<File>,
     bytes: u64,
     blocks: usize,
-    /// Write times of the first and the last block.
     first_write_us: u64,
     last_write_us: u64,
 }
@@ -157,7 +156,8 @@ impl SignalFiles {
         let bytes = block::encode(rows, self.next_block_number, now_us);
         let slice = self.current_slice(now_us)?;
         if let Err(error) = (&*slice.file).write_all(&bytes) {
-            // Blocks after a partial block would be unreachable.
+            // Remove the partial block, because loading stops there and would miss all later
+            // blocks.
             slice.file.set_len(slice.bytes)?;
             return Err(error);
         }

@@ -30,7 +30,6 @@ pub(crate) struct Ingester<F: FnMut(&RowBuffer)> {
     now_us: u64,
     rows: RowBuffer,
     sink: F,
-    /// Number of invalid messages.
     pub(crate) invalid_count: u64,
 }
 

@@ -1,5 +1,5 @@
 //! A node's telemetry store: the spans, logs and metrics that services send, and the node's own
-//! timeline events.
+//! timeline events. Each of these four kinds is a *signal*.
 //!
 //! Input is OTLP ([`OtlpBatch`]), and query results are plain values with times in microseconds
 //! ([`view`]). The data lives in files of the data directory, is bounded by size and age, and is

@@ -13,8 +13,8 @@ const APP: &str = "service.namespace";
 const SERVICE: &str = "service.name";
 const INSTANCE: &str = "service.instance.id";
 
-/// Returns the sender and its resource. A known sender `from` overwrites the identity that the
-/// resource claims.
+/// Returns the sender and its resource. `known_source` overwrites the identity that the resource
+/// claims.
 pub(crate) fn resolve_source(
     known_source: Option<&TelemetrySource>,
     resource: Option<Resource>,

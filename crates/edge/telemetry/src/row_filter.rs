@@ -151,6 +151,7 @@ impl GroupFilter {
     }
 }
 
+/// Hashes a name. The result is never 0, which is the wildcard.
 pub(crate) fn hash(name: &str) -> u32 {
     (xxh3_64(name.as_bytes()) as u32).max(1)
 }

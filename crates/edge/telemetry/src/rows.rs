@@ -36,6 +36,8 @@ pub(crate) struct RowData<'a> {
     pub(crate) body: &'a [u8],
 }
 
+/// The searchable fields of a block, with one element per row. `key_index` and `resource_index`
+/// refer to `keys` and `resources`, which hold the distinct values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Columns {
     pub(crate) at_us: Vec<u64>,
@@ -85,7 +87,8 @@ impl RowBuffer {
         self.len() >= ROWS_MAX || self.bodies.len() >= BODY_BYTES_MAX
     }
 
-    /// Returns the index of `key`, adding it if it is new. Keys may outnumber rows by at most one.
+    /// Returns the index of `key`, adding it if it is new. Call it at most once per row, so that
+    /// the index fits in a `u16`.
     pub(crate) fn intern_key(&mut self, key: &RowKey) -> u16 {
         let text = [&key.app, &key.service, &key.name].map(|text| xxh3_64(text.as_bytes()));
         let mut bytes = [0; 26];

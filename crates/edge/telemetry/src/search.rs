@@ -128,7 +128,6 @@ pub(crate) fn search(
 struct NewestHits {
     limit: SearchLimit,
     hits: Vec<SearchHit>,
-    /// Number of hits after the last pruning.
     len_after_prune: usize,
     /// Hits before this time are no longer needed.
     floor_us: u64,
@@ -420,7 +419,7 @@ pub(crate) fn for_each_trace_row(
         let columns = columns.get();
         let mut last_lookup = ([0; 16], false);
         for (row, trace) in columns.trace.iter().enumerate() {
-            // The spans of a trace are often adjacent.
+            // Reuse the previous row's lookup, because the spans of a trace are often adjacent.
             if last_lookup.0 != *trace {
                 last_lookup = (*trace, wanted.contains(trace));
             }

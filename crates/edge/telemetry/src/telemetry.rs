@@ -158,8 +158,8 @@ impl Telemetry {
         })
     }
 
-    /// Stores a batch. `from` overrides the sender that the batch claims. Never blocks on the disk:
-    /// a background thread writes at least once a second.
+    /// Stores a batch. `known_source` overrides the sender that the batch claims. Never blocks on
+    /// the disk: a background thread writes at least once a second.
     pub fn ingest(&self, known_source: Option<&TelemetrySource>, batch: OtlpBatch) -> IngestResult {
         let inner = &*self.inner;
         let table = match batch {

@@ -45,7 +45,7 @@ struct WriterState {
 }
 
 impl WriterControl {
-    /// Notifies the writer of new rows. `has_full` means that a block filled up.
+    /// Notifies the writer of new rows.
     pub(crate) fn notify_rows(&self, has_full_block: bool) {
         let mut state = self.state.lock();
         let should_wake = !state.has_unsaved_rows || has_full_block && !state.has_full_block;
@@ -107,6 +107,8 @@ impl WriterControl {
     }
 }
 
+/// The work of one iteration of the writer. It completes all flush requests up to the number
+/// `flush_ticket`.
 #[derive(Clone, Copy)]
 struct WritePass {
     should_save: bool,

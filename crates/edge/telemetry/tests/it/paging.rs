@@ -57,6 +57,8 @@ fn page_includes_timestamp_ties() {
     assert_page_lengths(&[vec![1], vec![2; 4500]].concat(), 10, &[4500, 1]);
 }
 
+/// A page exceeds its limit by at most 5,000 rows with the same timestamp. The remaining ties are
+/// skipped.
 #[test]
 fn limits_timestamp_ties() {
     assert_page_lengths(&[vec![1], vec![2; 6000]].concat(), 10, &[5010, 1]);
