@@ -5,8 +5,9 @@
 //!
 //! A request with an `Idempotency-Key` appends a marker directly after its events: a unique record
 //! that is not an event. The store therefore rejects a retry as a whole, and the marker's position
-//! locates the original events. Messages that a consumer has taken get markers too. Markers are
-//! retained as long as events.
+//! locates the original events. The `taken` operation also writes a marker, by which a consumer
+//! records that it has processed a message, so that it does so only once. Markers are retained as
+//! long as events.
 
 use http::HeaderMap;
 use synod_events::{

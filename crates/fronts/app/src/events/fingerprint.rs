@@ -62,7 +62,8 @@ impl RequestFingerprint {
         }
     }
 
-    /// The first byte is invalid in UTF-8, so that no query or condition can name the tag.
+    /// Returns the current digest as a tag. Its first byte is invalid in UTF-8, so that no query or
+    /// condition can name the tag.
     fn tag(&self) -> Bytes {
         [&[0xff][..], &self.current.to_le_bytes()].concat().into()
     }

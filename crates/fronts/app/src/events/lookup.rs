@@ -1,8 +1,8 @@
-//! Finds the positions of records by their names, which are their deduplication keys.
+//! Finds the positions of records by their deduplication keys.
 //!
-//! The store has no read for this, but transactions that change nothing reveal whether none or all
-//! of some names are stored. Only a range with both kinds is split, so a few known or a few new
-//! events take a few transactions.
+//! The store has no read for this, but an append with an impossible condition changes nothing, and
+//! its result reveals whether all, none or some of its keys are stored. Only a mixed range is split
+//! and probed again, so a batch that is mostly stored or mostly new takes few transactions.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use super::commit::MARKER_STREAM;
 
 /// The number of parts into which a range is split. The largest batch is split three times.
 const FANOUT: usize = 16;
-/// Concurrent transactions share disk syncs.
+/// The number of probes in flight. Concurrent transactions share disk syncs.
 const CONCURRENCY: usize = 256;
 /// No stream has this revision. The store skips the check only for an append whose records are all stored.
 const IMPOSSIBLE_CONDITION: AppendCondition = AppendCondition::Revision(Revision::new(u64::MAX));
@@ -25,14 +25,14 @@ const IMPOSSIBLE_CONDITION: AppendCondition = AppendCondition::Revision(Revision
 /// Runs a transaction in the store.
 type TxnRunner<'a> = dyn Fn(Txn) -> BoxFuture<'a, Result<TxnResponse, Error>> + Sync + 'a;
 
-/// Whether all, none or some names of a range are stored.
+/// Whether all, none or some keys of a range are stored.
 enum LookupResult {
     AllStored(Vec<Position>),
     NoneStored,
     Mixed,
 }
 
-/// Returns the position of each name that is stored.
+/// Returns the position of the record with each key, if it is stored.
 pub(super) async fn positions(
     run: &TxnRunner<'_>,
     keyspace: KeyspaceId,
@@ -126,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    /// Looks up 140 names, checks the result, and returns the number of transactions.
+    /// Looks up 140 keys, checks the result, and returns the number of transactions.
     async fn count_lookup_txns(is_stored: fn(usize) -> bool) -> usize {
         let store = MemoryStore::new();
         let dedup_keys: Vec<_> = (0..140).map(|n| Some(Bytes::from(n.to_string()))).collect();

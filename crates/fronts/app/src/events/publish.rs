@@ -121,7 +121,8 @@ pub(crate) async fn publish_to(
             return Err(Problem::new(ProblemKind::InvalidEvent, detail));
         }
         *event = event.clone().with("subject", stream.as_str())?;
-        // Fails before an overlong name is copied into every event.
+        // Check each event at once, so that an overlong stream name fails before it is copied into
+        // the whole batch.
         event.check_size()?;
     }
     let txn = RequestTxn::new(&headers)?;

@@ -11,7 +11,8 @@ use synod_store::{AppendCondition, Bytes, Position, RecordCriterion, RecordQuery
 pub(crate) struct EventFilter {
     types: Option<TypeFilter>,
     tags: Vec<String>,
-    /// A tag that is accepted in place of all of `tags`.
+    /// The unsplit tag list, which may be one tag that contains commas. An event with this tag
+    /// matches even if it lacks `tags`.
     whole_tag: Option<String>,
 }
 
@@ -49,7 +50,8 @@ impl EventFilter {
     }
 }
 
-/// Returns the distinct items of a list, and the whole list if it has items but is not equal to the only one.
+/// Splits a comma-separated list into its distinct items. Also returns the unsplit text, unless it
+/// is empty or equal to an item.
 fn split(list: &str) -> (Vec<String>, Option<String>) {
     let items: BTreeSet<_> =
         list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();

@@ -60,8 +60,8 @@ pub(crate) async fn events(
             let newest = last_position(api.store(), scope.keyspace).await;
             let newest = newest.map_err(|error| scope.store_problem(error))?;
             if after > newest {
-                // This happens after a restore. Accepting the position would silently skip new
-                // events.
+                // A client can be ahead of the store after a restore. Accepting its position would
+                // silently skip new events.
                 let detail =
                     format!("position {text} does not exist yet; the newest is {}", newest.get());
                 let problem = Problem::new(ProblemKind::BadQuery, detail);
@@ -250,7 +250,8 @@ pub(crate) async fn stream_events(
     let newest = if params.backwards { found.first() } else { found.last() };
     let revision = newest.map_or(stream_revision, |newest| newest.revision.get());
     if let Some(after) = params.after.filter(|after| *after > revision) {
-        // This happens after a restore. Accepting the revision would silently skip new events.
+        // A client can be ahead of the store after a restore. Accepting its revision would silently
+        // skip new events.
         let detail =
             format!("revision {after} does not exist yet; the stream is at revision {revision}");
         return Err(Problem::new(ProblemKind::BadQuery, detail).with("revision", revision));
