@@ -49,6 +49,7 @@ impl BrowserSession {
     }
 }
 
+/// Middleware that authorizes a request and adds the security headers to its response.
 pub(crate) async fn check(
     State(grants): State<Arc<GrantStore>>,
     request: Request,

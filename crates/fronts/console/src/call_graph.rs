@@ -1,9 +1,10 @@
 //! Builds an app's call graph, with request statistics per edge.
 //!
-//! The gateway counts every request and knows its route, but not the caller of a service address.
-//! Those counts are divided among the callers in proportion to the newest spans, separately for
-//! failed and successful requests. A span's caller is identified by its parent, or by a path that
-//! belongs to a saga or subscription in the manifest.
+//! The gateway counts every request and knows its route. Services call each other through service
+//! addresses, and for these the gateway does not know the caller. It counts them per callee, and
+//! this module divides the counts among the callers in proportion to the newest spans, separately
+//! for failed and successful requests. A span's caller is identified by its parent, or by a path
+//! that belongs to a saga or subscription in the manifest.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -281,8 +282,8 @@ impl EdgeSample {
         })
     }
 
-    /// Returns this edge's share of the gateway's counts. `all` is the sampled total over all
-    /// callers since `since_us`.
+    /// Returns this edge's share of the gateway's counts. `sampled_total` is the sampled total over
+    /// all callers since `since_us`.
     fn share(
         self,
         traffic: &AppTraffic,
@@ -394,7 +395,8 @@ mod tests {
         let mut traces = vec![
             trace(1, false, &[server_span("cart", "/"), server_span("web", "/")]),
             trace(2, false, &[server_span("cart", "/"), server_span("web", "/")]),
-            // The span of the gateway and that of an SDK are one request; one with another path is another.
+            // The gateway's span and an SDK's span with the same path count as one request. A span
+            // with another path is a separate request.
             trace(3, false, &[server_span("web", "/"), server_span("web", "/")]),
             trace(4, true, &[("web", "internal", json!({})), server_span("web", "/self")]),
         ];

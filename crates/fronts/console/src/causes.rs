@@ -12,7 +12,8 @@ use crate::console::Console;
 use crate::diagnosis_cache::{DiagnosisResult, DiagnosisRun};
 use crate::window::MINUTE_US;
 
-/// Diagnoses all apps, for a page of `app`. A changed `fingerprint` invalidates the cached result.
+/// Diagnoses all apps, for a page of `app`. `fingerprint` summarizes the app's state, and a change
+/// invalidates the cached result.
 pub(crate) async fn diagnose_all(
     console: &Console,
     app: &str,

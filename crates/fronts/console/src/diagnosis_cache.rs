@@ -1,4 +1,5 @@
-//! Caches the results of `synod why`, and runs at most one diagnosis per subject.
+//! Caches the results of `synod why`, and runs at most one diagnosis per subject, which is an app
+//! or a trace.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 const FRESH_TTL: Duration = Duration::from_secs(30);
 /// A result up to this age is shown while the next diagnosis runs.
 const STALE_TTL: Duration = Duration::from_secs(120);
-/// A slower result appears with the page's next update.
+/// The time that a page waits for a diagnosis. A slower result appears with the page's next update.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(600);
 
 pub(crate) type DiagnosisResult = Result<Vec<Cause>, String>;

@@ -52,7 +52,7 @@ impl Display for Quantity {
         };
         if self.1 == DisplayUnit::Micros && value >= 6e7 {
             let seconds = (value / 1e6) as u64;
-            // Two units are enough.
+            // Round down to the two largest units, such as `2m 55s`.
             let precision = if seconds < 3600 {
                 1
             } else if seconds < 86_400 {

@@ -19,7 +19,8 @@ use crate::link::PageUrl;
 use crate::section::{MenuSection, SECTIONS};
 use crate::window::{RANGES, TimeWindow};
 
-/// A slower store is reported as unavailable. The logs, traces and store pages work without it.
+/// The time after which a page reports the store as unavailable. The logs, traces and store pages
+/// still work then.
 pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) type PageResult = Result<Html<String>, PageError>;

@@ -57,7 +57,7 @@ pub(crate) async fn stream(
         PageUrl::from_uri(&request.uri).get("of").and_then(|page_uri| page_uri.parse::<Uri>().ok());
     request.uri =
         page_uri.ok_or_else(|| PageError::bad_request("`of` must be the URL of a page."))?;
-    // A chart that spans days rarely gains a step.
+    // Refresh long windows less often, because their charts rarely gain a data point.
     let window = TimeWindow::from_url(&PageUrl::from_uri(&request.uri), now_us());
     let interval_max = Duration::from_micros(window.map_or(0, TimeWindow::step_us))
         .clamp(INTERVAL_MAX, LONG_WINDOW_INTERVAL_MAX);

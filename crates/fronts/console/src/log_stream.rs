@@ -260,7 +260,8 @@ impl LogFeed {
             backlog.remember(line);
         }
         if !records.is_empty() {
-            // Records from before the first line of a full tail would look as if nothing had been printed then.
+            // If the printed lines were cut to the tail limit, omit the records from before the
+            // first line. They would suggest that nothing was printed at that time.
             let first_us = rows
                 .first()
                 .filter(|_| Some(rows.len()) >= tail && tail.is_some())
@@ -319,7 +320,8 @@ impl LogFeed {
 
     async fn send_rows(&self, rows: &[String]) {
         for rows in rows.chunks(ROWS_PER_EVENT) {
-            // One line of data is read much faster than many.
+            // Join the rows with a separator other than a newline, because the browser parses one
+            // `data:` line much faster than many.
             self.send("rows", rows.join("\u{1e}")).await;
         }
     }

@@ -68,7 +68,7 @@ impl MaskingWriter {
         let is_masked = is_environment && !is_manifest_object(&parts);
         self.text.push(brackets[0]);
         for (index, (name, value)) in parts.iter().enumerate() {
-            // A character has at most four bytes.
+            // Stop once the text is sure to be truncated. A character has at most four bytes.
             if self.text.len() > 4 * CHARS_MAX {
                 return;
             }
@@ -100,7 +100,8 @@ impl MaskingWriter {
     }
 }
 
-/// Returns whether the fields describe a service, route or saga, which may itself be named `env`.
+/// Returns whether the fields describe a service, route or saga. One that happens to be named `env`
+/// is not an environment, and must not be masked.
 fn is_manifest_object(fields: &[(Option<&RawValue>, &RawValue)]) -> bool {
     let has = |wanted: &[&str], first: char| {
         fields.iter().any(|(name, value)| {

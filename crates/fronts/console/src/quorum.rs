@@ -26,10 +26,11 @@ use crate::grants::GrantStore;
 use crate::{ConsoleFront, access, live};
 use page::QuorumPage;
 
-/// A slower member is shown as silent.
+/// The time that a member has to respond before it is shown as silent.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The newest rosters seen. The members of the first one may all have left.
+/// The newest known chain of rosters. Each rendering updates it, because all members of the initial
+/// roster may have left.
 type KnownEpochs = Arc<Mutex<EpochChain>>;
 
 pub struct QuorumConsole {
@@ -78,7 +79,8 @@ async fn show(State(known_epochs): State<KnownEpochs>, headers: HeaderMap) -> Re
     let status = cluster_status(epochs, MEMBER_TIMEOUT).await;
     update_epochs(&known_epochs, &status.epochs);
     let mut response = render(&QuorumPage::new(&status, access::theme(&headers))).into_response();
-    // The header marks the render time as waiting, so that it does not slow down live updates.
+    // `live.rs` takes this header to mean that the render time was spent waiting, and then does not
+    // lengthen the refresh interval.
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(2));
     response
 }

@@ -103,7 +103,7 @@ impl AppSettings {
                     let name = if is_taken { format!("{name}.{index}") } else { name };
                     self.add(&format!("{path}.{name}"), value);
                 }
-                // Their order is a setting too.
+                // The order of the items matters too, so record their names as one more setting.
                 let names: Vec<_> =
                     values.iter().filter_map(|value| value["name"].as_str()).collect();
                 if names.len() < 2 {

@@ -115,7 +115,8 @@ impl AppTraffic {
             let mut totals = totals.into_iter();
             let Some((mut before_us, mut before)) = totals.next() else { continue };
             for (at_us, total) in totals {
-                // Unchanged counters are not recorded, and a daemon restart resets them.
+                // Unchanged counters are not recorded, so the increase happened within the last
+                // interval. A decrease means that a daemon restart reset the counter.
                 let from_us =
                     before_us.max(at_us.saturating_sub(window.step_us().max(RECORD_INTERVAL_US)));
                 let (to_us, mut delta) = (at_us.min(recent.since_us), total);
@@ -211,7 +212,7 @@ impl AppTraffic {
         count: fn(&RequestTotals) -> f64,
     ) -> Vec<Option<f64>> {
         let window = self.window;
-        // The data plane reports once a second.
+        // The data plane reports once a second, so live counts lag by half a second on average.
         let counted_until_us = window.until_us - if window.is_live { SECOND_US / 2 } else { 0 };
         let rate = |(step, counts): (usize, &RequestTotals)| {
             let start_us = window.first_step_us() + step as u64 * window.step_us();

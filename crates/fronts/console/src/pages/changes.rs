@@ -177,7 +177,8 @@ async fn events(
     let (mut events, deployed) = query.await?;
     let is_truncated = events.len() == limit;
     let first_us = events.first().map_or(u64::MAX, |event| event.at_us);
-    // In a paged list, older deployments would leave a gap, so the list first scans further back.
+    // Add the deployments that are older than the scanned events. In a paged list they would leave
+    // a gap, so a list gets them only with its last and longest scan.
     let is_added = |event: &TimelineEvent| {
         event.at_us < first_us && (since_us.is_some() || limit == SCAN_LIMIT_MAX)
     };

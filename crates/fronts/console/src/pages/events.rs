@@ -197,7 +197,8 @@ async fn read(
             read_window(console, keyspace, from, count - records.len() as u64).await?;
         records.extend(window);
         from = skip_gap(next).await?;
-        // Only a window that ended in a gap needs another one to fill the page.
+        // Positions may have gaps without records. If the window ended in one, continue before the
+        // gap to fill the page.
         if from == next || records.len() as u64 >= count {
             return Ok((records, from));
         }

@@ -25,7 +25,8 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     if frame.app.is_empty() {
         frame.require_running_app()?;
     }
-    // The lines have a stream of their own, and a browser has few connections.
+    // Disable live re-rendering: the lines have their own stream, and browsers allow only a few
+    // connections per host.
     frame.is_live = false;
     let query = log_stream::query(&frame)?;
     let mut services = super::traces::services(&frame);

@@ -76,7 +76,8 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
         dimensions.extend(series.iter().flat_map(|series| series.attributes.keys().cloned()));
         let (mut title, mut statistic) = (name.clone(), Statistic::Mean);
         if let Some(first) = series.first().filter(|first| series::is_distribution(first)) {
-            // Only buckets with bounds have quantiles.
+            // Only explicit-bucket histograms have quantiles, so skip those three statistics for
+            // other kinds.
             let available = &STATISTICS[if first.kind == "histogram" { 0 } else { 3 }..];
             statistics = available.iter().map(|(label, _)| *label).collect();
             let (label, chosen) = available
@@ -168,8 +169,8 @@ async fn read(
 }
 
 impl MetricPlot {
-    /// `tones` lists the groups that have colors in the previous plot. They keep their colors, so
-    /// that the plots can be compared.
+    /// `colored_groups` lists the groups that have colors in the previous plot. They keep their
+    /// colors, so that the plots can be compared.
     fn new(
         title: &str,
         series: &[Series],

@@ -58,6 +58,8 @@ struct SagaDetails {
     steps: Vec<StepDetails>,
 }
 
+/// One step of a saga. `since_ms` is the time of its last state change, and so the end of a
+/// finished step. `next_ms` is the time of its next attempt.
 #[derive(Deserialize)]
 struct StepDetails {
     name: String,

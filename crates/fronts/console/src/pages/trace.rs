@@ -29,7 +29,7 @@ use crate::window::SECOND_US;
 const LATE_SPAN_GRACE_US: u64 = 20 * SECOND_US;
 /// Larger traces are not diagnosed, because that would take longer than rendering the page.
 const DIAGNOSED_SPANS_MAX: usize = 1000;
-/// The browser lays out only the groups that are visible.
+/// Rows are grouped, so that the browser can skip the layout of groups that are off screen.
 const ROWS_PER_GROUP: usize = 100;
 /// Maximum number of lines without a trace id shown for a span.
 const NEARBY_MAX: usize = 12;
