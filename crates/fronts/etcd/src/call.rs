@@ -51,7 +51,7 @@ pub(crate) struct FrontState {
     pub(crate) tasks: Tasks,
 }
 
-/// The front's state, together with the permit of one call.
+/// The front's state, together with the permit of one call: the result of authorizing its caller.
 #[derive(Clone)]
 pub(crate) struct CallContext {
     state: Arc<FrontState>,

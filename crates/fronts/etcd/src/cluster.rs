@@ -14,7 +14,7 @@ use synod_store::{Consistency, MemberId, MemberInfo, NewMember};
 use crate::call::{CallContext, UnaryCall};
 use crate::{Error, EtcdFrontOptions, unverified};
 
-/// The time that a change waits for an up-to-date member list.
+/// The time that a membership change waits for a linearizable member list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl UnaryCall for MemberListRequest {
@@ -121,12 +121,16 @@ impl UnaryCall for MemberPromoteRequest {
     }
 }
 
-/// Returns the list that a response applies its change to. A read after the change would not do: a local one can be
-/// stale, and a linearizable one fails on a member that the change has removed or disconnected.
+/// Reads the member list before a membership change. The handler edits this list to build its
+/// response.
+///
+/// The list cannot be read after the change: a local read can be stale, and a linearizable one
+/// fails on a member that the change has removed or disconnected.
 async fn members_before_change(ctx: &CallContext) -> Result<Vec<Member>, Error> {
     match tokio::time::timeout(LIST_TIMEOUT, members(ctx, Consistency::Linearizable)).await {
         Ok(Ok(members)) => Ok(members),
-        // The change may still succeed, or fails with its own error.
+        // Fall back to the local list. The change may still succeed, and otherwise reports its own
+        // error.
         Ok(Err(_)) | Err(_) => members(ctx, Consistency::Serializable).await,
     }
 }

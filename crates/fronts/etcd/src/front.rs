@@ -160,8 +160,8 @@ impl synod_serve::Front for EtcdFront {
         let options = HttpOptions { head_timeout: None, http2: Some(http2) };
         let Self { ctx, mode, tasks } = self.clone();
         let service = HttpService::new(move |mut request: Request<Incoming>| {
-            // The JSON API ignores this name, because in etcd the certificate would be the
-            // gateway's.
+            // The JSON API ignores this name, as in etcd, where JSON requests pass through a gRPC
+            // gateway that has its own certificate.
             if let Some(name) = certified_name.clone() {
                 request.extensions_mut().insert(name);
             }

@@ -58,7 +58,7 @@ impl UnaryCall for LeaseRevokeRequest {
 
     async fn serve(self, ctx: &CallContext) -> Result<LeaseRevokeResponse, Error> {
         revoke(ctx, lease(self.id).ok_or(Error::LeaseNotFound)?).await?;
-        // Deleting the lease's keys created a new revision.
+        // Fetch the revision for the header, because deleting the lease's keys created a new one.
         let revision = ctx.store.stats(ctx.keyspace).await?.revision;
         Ok(LeaseRevokeResponse { header: Some(ctx.status_cache.header_at(revision)) })
     }

@@ -50,7 +50,8 @@ impl StatusCache {
             tokio::time::sleep(POLL_INTERVAL).await;
             match cluster.status().await {
                 Ok(status) => self.update(&status),
-                // The process is about to exit.
+                // The process is about to exit. Park until then, because a long-running task must
+                // not return.
                 Err(Error::Stopped { .. }) => pending().await,
                 // The member is busy, so wait for the next poll.
                 Err(_) => {}

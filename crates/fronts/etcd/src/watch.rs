@@ -214,7 +214,7 @@ impl WatchSession {
         if create.start_revision < 0 {
             return Err(Error::Compacted.text().into());
         }
-        // `\0` is the smallest key.
+        // An empty key selects `\0`, the smallest valid key.
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
         let range = key_range(&key, &create.range_end);
         let access = || RequiredAccess::Keys(vec![KeyAccess::Read(range.clone())]);

@@ -15,12 +15,12 @@ use crate::connection::BenchConnection;
 /// The number of keys that puts and gets use.
 const KEYS: usize = 10_000;
 
-/// An odd stride with mixed bits, so that keys are visited without locality.
+/// A stride coprime with `KEYS`, so that all keys are visited, without locality.
 const STRIDE: usize = 7919;
 
 const VALUE: [u8; 256] = [b'x'; 256];
 
-/// Puts in one transaction, which is etcd's default limit.
+/// The number of puts per transaction: etcd's default `--max-txn-ops`.
 const FILL_BATCH_SIZE: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -23,7 +23,6 @@ use connection::BenchConnection;
 /// The time limit of a run.
 const DEADLINE: Duration = Duration::from_secs(140);
 
-/// Requests in flight per connection.
 const IN_FLIGHT_PER_CONNECTION: usize = 8;
 
 #[tokio::main(flavor = "current_thread")]

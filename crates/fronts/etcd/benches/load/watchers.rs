@@ -16,8 +16,8 @@ use crate::{IN_FLIGHT_PER_CONNECTION, cpu, report};
 const KEY: &[u8] = b"watched";
 const WRITERS: usize = 4;
 
-/// Runs [`IN_FLIGHT_PER_CONNECTION`] watch streams on each connection. Latency is measured from sending a put
-/// to receiving its event.
+/// Runs [`IN_FLIGHT_PER_CONNECTION`] watch streams on each connection. Latency is measured from
+/// sending a put to receiving its event.
 pub(crate) async fn load(connections: &[BenchConnection], events: usize, pids: &[u32]) {
     let mut streams = Vec::new();
     for connection in connections {
@@ -81,6 +81,7 @@ async fn run_watcher(
     latencies
 }
 
+/// Writes `count` values, each of which starts with its send time since `started`.
 async fn run_writer(connection: BenchConnection, count: usize, started: Instant) {
     for _ in 0..count {
         let mut value = vec![b'x'; 256];

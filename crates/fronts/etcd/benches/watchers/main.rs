@@ -157,6 +157,8 @@ async fn watch(
     stream
 }
 
+/// Writes every key once. Each value starts with its send time since `started`, from which the
+/// readers compute the latency.
 async fn write_all(connections: &[BenchConnection], started: Instant) {
     let writers = (0..WRITERS).map(|number| {
         let mut kv = connections[number % connections.len()].kv();

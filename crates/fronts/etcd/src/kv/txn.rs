@@ -36,7 +36,8 @@ impl UnaryCall for TxnRequest {
     async fn serve(self, ctx: &CallContext) -> Result<TxnResponse, Error> {
         let keyspace = ctx.keyspace;
         let mut txn = to_store(&self, keyspace);
-        // Add a revision probe only if the store's limit allows one more operation.
+        // The response header needs the revision, so add a probe to each branch that would not
+        // report it, unless that exceeds the store's operation limit.
         if nested_op_count(&self) < ctx.store.capabilities().max_ops {
             for branch in [&mut txn.then, &mut txn.otherwise] {
                 if !branch.iter().any(reports_revision) {
@@ -175,7 +176,8 @@ fn to_store_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_sto
                 _ => 0,
             };
             let Ok(expected) = u64::try_from(expected) else {
-                // Every revision and version is greater than a negative number.
+                // Every revision and version is greater than a negative number, so the result is
+                // constant. `version < 0` stands for a compare that is always false.
                 return match ordering {
                     CompareOp::Greater | CompareOp::NotEqual => None,
                     CompareOp::Equal | CompareOp::Less => {

@@ -140,7 +140,7 @@ impl WatchHub {
     }
 
     fn state(&self) -> MutexGuard<'_, WatchHubState> {
-        // The state is consistent wherever a panic can occur.
+        // Ignore poisoning, because the state is consistent wherever a panic can occur.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -150,7 +150,8 @@ impl WatchHub {
         if let Some(error) = state.close_error {
             watcher.outbox.close(error);
         }
-        // A response may already have reported a revision that the head reader has not reached.
+        // Another call may already have returned a revision that the head reader has not reached. A
+        // watcher of new events must start after that revision.
         let newest = state.head.max(self.status_cache.revision());
         let created =
             WatchResponse { watch_id: watcher.watch_id, created: true, ..WatchResponse::default() };

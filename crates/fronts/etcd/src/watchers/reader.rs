@@ -99,7 +99,8 @@ async fn read_head(hub: Arc<WatchHub>, store: Arc<dyn Store>, mut watch: Watch) 
     close_and_park(&hub, error).await;
 }
 
-/// Fails all watchers with `error`, then waits for the process, which is about to exit.
+/// Fails all watchers with `error`, then parks. The store has failed, so the process is about to
+/// exit.
 async fn close_and_park(hub: &WatchHub, error: StoreError) {
     hub.close(error.into());
     pending::<()>().await;

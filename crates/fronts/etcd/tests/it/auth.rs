@@ -146,7 +146,8 @@ async fn next_response(watch: &mut Streaming<WatchResponse>) -> WatchResponse {
     next.unwrap().expect("the stream is open")
 }
 
-/// E16, etcd GHSA-xg4h-6gfc-h4m8: a user who could read one key could watch all keys after it.
+/// Regression test for etcd GHSA-xg4h-6gfc-h4m8 (E16 in `docs/internals/etcd-bugs.md`): a user who
+/// could read one key could watch all keys after it.
 #[tokio::test]
 async fn watch_requires_read_permission_throughout() {
     let mut secured = SecuredServer::new().await;
@@ -230,7 +231,7 @@ async fn revocation_rejects_in_flight_writes() {
     assert_eq!(all.count, 1);
 }
 
-/// E16, etcd CVE-2021-28235: passwords were written to the log.
+/// Regression test for etcd CVE-2021-28235 (E16): passwords were written to the log.
 #[tokio::test]
 async fn passwords_are_not_written_to_disk() {
     let mut secured = SecuredServer::new().await;

@@ -35,7 +35,7 @@ impl Drop for TestCluster {
 }
 
 impl TestCluster {
-    /// Each test passes its own peer port.
+    /// Starts the cluster. Tests run in parallel, so each must pass a different peer port.
     async fn new(port: u16) -> Self {
         let directory = tempfile::tempdir().unwrap();
         // All of 127.0.0.0/8 is loopback, so each test process derives its own addresses.
@@ -79,8 +79,9 @@ impl TestCluster {
     }
 }
 
-/// E3, etcd #14571: each member authorized log entries against its own cache of users and roles, so
-/// states diverged while authentication was being enabled.
+/// Regression test for etcd #14571 (E3 in `docs/internals/etcd-bugs.md`): each member authorized
+/// log entries against its own cache of users and roles, so states diverged while authentication
+/// was being enabled.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_agree_after_toggling_auth_under_load() {
     let cluster = TestCluster::new(2380).await;

@@ -51,8 +51,8 @@ async fn grants_lock_in_arrival_order() {
     assert_eq!(acquired_key(third).await, "name/7");
 }
 
-/// E15, etcd #11456: the lock was granted to a client whose key was deleted, and to the next client
-/// as well.
+/// Regression test for etcd #11456 (E15 in `docs/internals/etcd-bugs.md`): the lock was granted to
+/// a client whose key was deleted, and to the next client as well.
 #[tokio::test]
 async fn revoked_waiter_does_not_get_lock() {
     let server = EtcdTestServer::new().await;

@@ -1,4 +1,5 @@
-//! Tests of the Watch service.
+//! Tests of the Watch service. Ids such as E5 refer to the etcd bugs in
+//! `docs/internals/etcd-bugs.md`.
 
 use std::time::Duration;
 
