@@ -68,7 +68,8 @@ pub(crate) async fn apply(
     let has_keyspace = api.keyspaces().exists(name).await?;
     if has_keyspace {
         let keyspace = api.keyspaces().open(name).await?;
-        // Stores the definitions that the backlog needs, which 0.2.0 did not.
+        // Save the current saga definitions before they are replaced: events that wait to start a
+        // saga still need them, and release 0.2.0 did not store them.
         if let Err(error) = api.sagas().sync_triggers(name, keyspace).await {
             tracing::warn!(app = name, %error, "cannot store the current saga triggers");
         }

@@ -64,7 +64,8 @@ fn document() -> OpenApiDocument {
     }
 }
 
-/// A table that is missing here leaves its `operations()` unused, which fails the lints.
+/// Returns the operations of all route tables. A forgotten table leaves its `operations()` unused,
+/// which fails the lints.
 fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     let admin = [router::operations, cluster::operations, revision::operations, console];
     let mut all: Vec<_> = admin.iter().flat_map(|table| table(schemas)).collect();

@@ -1,4 +1,4 @@
-//! Acknowledged work that is not finished, and how a new manifest affects it.
+//! Reports an app's undelivered events and unfinished sagas, and how a new manifest affects them.
 
 mod saga_notes;
 

@@ -17,7 +17,7 @@ pub(super) fn pending(running: &[RunningSaga], backlog: &TriggerBacklog) -> Vec<
     notes
 }
 
-/// Returns a note for each service that sagas still need and `now` lacks.
+/// Returns a note for each service that sagas still need and `new_app` lacks.
 pub(super) fn missing_services(
     running: &[RunningSaga],
     backlog: &TriggerBacklog,

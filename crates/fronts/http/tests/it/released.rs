@@ -53,7 +53,8 @@ fn without_text(value: Value) -> Value {
 pub(crate) async fn fill(fixture: &ApiFixture) {
     for line in released("running.txt").lines() {
         let (key, value) = line.split_once(' ').expect("a key and a value");
-        // The gateway takes the shared addresses over for its own node.
+        // The first release stored addresses without a node. The gateway migrates them at startup,
+        // but this fixture has no gateway.
         let key = key.replacen("addresses/", "node-addresses/local/", 1);
         let put = Put::new(SYNOD, key, value);
         fixture.store.txn(Txn::new(vec![Op::Put(put)])).await.expect("written");
