@@ -33,7 +33,7 @@ use error::JaegerError;
 use response::JaegerResponse;
 use trace::JaegerTrace;
 
-/// A dashboard's panels all query at once, and whole traces are large.
+/// Limits memory use: a dashboard's panels all query at once, and whole traces are large.
 const CONCURRENT_QUERIES_MAX: usize = 2;
 
 /// No more traces are added to a response once it has this many spans.
