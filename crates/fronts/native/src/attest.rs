@@ -1,4 +1,5 @@
-//! Signs the statements from which a client builds a receipt under Raft.
+//! Signs a key's value. In a Raft cluster, a client combines a majority's signatures into a proof
+//! of the value (a receipt).
 
 use synod_remote::wire::{KeyStatement, SignedStatement};
 use synod_store::{Bytes, Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision};

@@ -34,12 +34,12 @@ const COMPLETIONS_MAX: usize = 256;
 /// Maximum number of watches, snapshots and long polls per connection.
 const STREAMS_MAX: usize = 1 << 16;
 
-/// The lower limit for the unauthenticated PBFT port. The PBFT client needs a few requests, plus
-/// one call per watched keyspace.
+/// Replaces `STREAMS_MAX` on a PBFT member, whose port is unauthenticated. The PBFT client needs a
+/// few requests, plus one call per watched keyspace.
 const PUBLIC_LONG_POLLS_MAX: usize = 512;
 
-/// Maximum total size of long polls. Further ones are rejected rather than left unread, so that a
-/// close is still noticed.
+/// Maximum total request size of a connection's long polls. Further ones fail with `Busy`: if the
+/// connection stopped reading instead, it would not notice the client cancelling or disconnecting.
 const LONG_POLL_BYTES_MAX: usize = 32 << 20;
 
 /// The time a client may go without reading.
@@ -78,7 +78,7 @@ pub(crate) struct NativeServerConnection {
     call_count: usize,
     calls_bytes: usize,
     streams: HashMap<u64, StreamHandle>,
-    /// Not counted in `calls`, so that long polls do not block other calls.
+    /// Not counted in `call_count`, so that long polls do not block other calls.
     long_polls: HashMap<u64, LongPollHandle>,
     long_poll_bytes: usize,
 }
@@ -312,6 +312,8 @@ impl NativeServerConnection {
         self.streams.insert(id, StreamHandle { credit, abort });
     }
 
+    /// Returns whether the stream that owns `credit` is still open. The id alone is not enough,
+    /// because the client may reuse it.
     fn is_open(&self, id: u64, credit: &Arc<Semaphore>) -> bool {
         self.streams.get(&id).is_some_and(|handle| Arc::ptr_eq(&handle.credit, credit))
     }

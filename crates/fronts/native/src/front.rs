@@ -124,8 +124,9 @@ impl NativeFront {
         }
         match hello.cluster {
             Some(expected) if expected != cluster_id => {
-                // The client may have state that the backup lacks, and must not mistake another
-                // cluster's apps for its own.
+                // A cluster restored from a backup has a new id and is rejected too, because the
+                // client may have seen state that the backup lacks. A daemon must also not mistake
+                // another cluster's apps for its own.
                 Err(format!(
                     "this is cluster {cluster_id}, but the client expects {expected}; if it was restored \
                      from a backup, run `synod daemon restart` to accept the new cluster"
@@ -169,7 +170,8 @@ async fn send_hello_response(
     hello_response: &HelloResponse,
 ) -> io::Result<()> {
     let mut out = Vec::new();
-    push_frame(&mut out, HELLO_BYTES_MAX, hello_response).expect("a welcome is short");
+    push_frame(&mut out, HELLO_BYTES_MAX, hello_response)
+        .expect("the hello response fits in a frame");
     stream.write_all(&out).await?;
     stream.flush().await
 }

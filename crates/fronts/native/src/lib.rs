@@ -5,8 +5,8 @@
 //! its connection stops accepting calls and eventually times out. Other clients are unaffected, and
 //! the store retains only the positions of that client's watches.
 //!
-//! A member of a PBFT store serves only signed requests and public information (`pbft`), so its
-//! port needs no TLS for access control.
+//! A member of a PBFT store serves only signed requests and public information (see the `pbft`
+//! module), so its port needs no TLS for access control.
 
 mod attest;
 mod connection;

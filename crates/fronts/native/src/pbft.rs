@@ -36,8 +36,8 @@ pub(crate) async fn dispatch(
     }
 }
 
-/// Waits until the keyspace's local revision exceeds `known`. The caller is unauthenticated, so
-/// this must not go through consensus.
+/// Waits until the keyspace's local revision exceeds `known_revision`. The caller is
+/// unauthenticated, so this must not go through consensus.
 async fn wait_for_revision(
     store: &dyn Store,
     keyspace: KeyspaceId,

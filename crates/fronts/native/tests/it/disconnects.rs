@@ -50,7 +50,7 @@ async fn watch_has_no_gaps_or_duplicates_across_disconnects() {
     let store = connect([first_proxy.address, second_proxy.address]).await;
     let request = WatchRequest { keyspace: SYNOD, range: KeyRange::key("key"), from: None };
     let mut watch = store.watch(request).await.unwrap();
-    // The watch alone keeps the client alive.
+    // Drop the client handle, to check that the watch alone keeps the connection alive.
     drop(store);
     let local_store = server.member.store();
     // Limit the writer's lead: the backlog must fit into the bytes between two disconnects.

@@ -32,7 +32,7 @@ pub(crate) enum FakeBehavior {
     Honest,
     /// Signs a false failure result.
     WrongResult,
-    /// Sends a false result in the name of this other member.
+    /// Sends a false result in the name of the member with this seed.
     Impersonating(u8),
     Rejecting(PbftRequestError),
     /// Always returns its reply to the first request.
@@ -170,6 +170,8 @@ impl FakePbftMember {
         id(self.seed)
     }
 
+    /// Signs a reply with this member's key, in the name of the member whose seed is
+    /// `claimed_signer`.
     fn sign(
         &self,
         claimed_signer: u8,

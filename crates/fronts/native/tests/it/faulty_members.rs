@@ -1,4 +1,4 @@
-//! Tests the PBFT client against members that lie, reject requests or stay silent.
+//! Tests the PBFT client against members that sign wrong results, reject requests or stay silent.
 
 use std::time::Duration;
 

@@ -35,7 +35,8 @@ impl FlakyProxy {
                 let ((from_client, to_client), (from_member, to_member)) =
                     (client.into_split(), member.into_split());
                 let mut budget = || usize::try_from(rng.next_u64() % bytes_max).unwrap();
-                // The client uses only one connection at a time.
+                // Serving connections one after another is enough, since the client uses only one
+                // at a time.
                 tokio::select! {
                     () = forward(from_client, to_member, budget()) => {}
                     () = forward(from_member, to_client, budget()) => {}

@@ -78,7 +78,8 @@ impl RealPbftCluster {
         PbftClient::connect(options(&self.epochs, seed)).await.unwrap()
     }
 
-    /// Replaces `leaving` with a new member through three endorsements, then stops `leaving`.
+    /// Replaces member `leaving` with member `seed` by having `endorsers` vote for the new roster,
+    /// then stops `leaving`. All are identified by their key seeds.
     async fn replace(&mut self, leaving: u8, seed: u8, endorsers: [u8; 3]) {
         let (new, listener) = prepare_member(seed).await;
         let mut epochs = self.client(READER_SEED).await.epochs();
@@ -136,6 +137,8 @@ async fn largest_call_fits_in_batch() {
     client.call(read(max - encode_to_vec(&read(0)).len())).await.unwrap();
 }
 
+/// One member reports a revision far ahead of the cluster's. The watch must still deliver each
+/// event, and must send no reads while idle.
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_ignores_false_hint() {
     let pbft = RealPbftCluster::start().await;
@@ -189,7 +192,8 @@ async fn client_and_receipts_follow_roster_changes() {
         assert_eq!((verified.value, verified.epoch), (Some("new".into()), Some(Epoch::new(3))));
     }
 
-    // Two founders that have left sign the old result for a later position.
+    // Forge a receipt: two removed founders sign the old result for a position after their epoch
+    // ended.
     let mut json: serde_json::Value = serde_json::from_str(&old.to_json()).unwrap();
     let replies = &mut json["proof"]["pbft"]["replies"];
     let SignedReply { request, result, .. } = from_base64(&replies[0]);

@@ -108,7 +108,8 @@ async fn rejects_invalid_pbft_proofs() {
     let other_roster = roster_file(&FakePbftCluster::start([Honest; 4]).await.epochs);
     assert_rejected(receipt.verify(&other_roster), "not signed for this cluster");
 
-    // Honest members also sign a count-only read, whose result contains no key.
+    // Honest members also sign a count-only read. Its result contains no key, and must not pass as
+    // a proof of absence.
     let count = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::key("key")) };
     client.call(PbftCall::Range(count)).await.unwrap();
     let request = fakes.backend.requests.lock().unwrap().pop().unwrap();

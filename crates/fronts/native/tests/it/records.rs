@@ -12,7 +12,8 @@ use tokio::task::JoinSet;
 
 use crate::server::NativeTestServer;
 
-/// Exceeds the per-connection limit on in-flight calls.
+/// Exceeds the per-connection limit on in-flight calls, to show that long polls do not count
+/// against it.
 const READERS: usize = 2_500;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,12 +47,12 @@ async fn long_polls_do_not_block_calls_and_all_wake() {
         let reader = store.records(request(Duration::MAX), Default::default());
         assert!(reader.now_or_never().is_none());
     }
-    write(Op::Put(Put::new(SYNOD, "key", "value"))).await.expect("served");
+    write(Op::Put(Put::new(SYNOD, "key", "value"))).await.expect("the call succeeds");
     assert!(readers.try_join_next().is_none(), "a put must not wake the readers");
     write(Op::Append(Append::new(SYNOD, "s", vec![StreamRecord::default()])))
         .await
-        .expect("served");
+        .expect("the call succeeds");
     while let Some(page) = readers.join_next().await {
-        assert_eq!(page.expect("no panic").expect("served").records.len(), 1);
+        assert_eq!(page.expect("no panic").expect("the call succeeds").records.len(), 1);
     }
 }

@@ -35,7 +35,7 @@ impl NativeTestServer {
     }
 }
 
-/// Starts one more front of a member.
+/// Starts a native front for `member` and returns its address. A member may have several.
 pub(crate) async fn serve(member: &Member, tasks: &Tasks) -> SocketAddr {
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
     let front = NativeFront::new(store, cluster, tasks).await.unwrap();
