@@ -65,8 +65,8 @@ impl ExportHandler {
     }
 }
 
-/// Overwrites the batch's resource attributes with the authenticated sender. A command with an
-/// app-wide token has no service, so it keeps the name that it claims.
+/// Overwrites the batch's resource attributes with the authenticated sender. A one-off command with
+/// an app-wide token belongs to no service, so it keeps the service name that it claims.
 fn apply_source(batch: &mut OtlpBatch, mut source: TelemetrySource) -> TelemetrySource {
     let mut resources: Vec<&mut Option<Resource>> = match batch {
         OtlpBatch::Logs(all) => all.iter_mut().map(|part| &mut part.resource).collect(),

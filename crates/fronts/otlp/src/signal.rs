@@ -123,7 +123,8 @@ fn decode_request<M: Message + Default + DeserializeOwned>(
         M::decode(repaired?.as_slice()).ok()
     };
     if (schema, format) == (MessageSchema::MetricsRequest, PayloadFormat::Json) {
-        // The generated types leave out the points and values that they can't read, and report no error.
+        // Decode leniently first, because the generated types silently omit metric points and
+        // values that they cannot read.
         return leniently().map_or_else(strictly, Ok);
     }
     strictly().or_else(|error| leniently().ok_or(error))
