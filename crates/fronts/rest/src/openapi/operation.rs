@@ -28,7 +28,8 @@ impl<'a> ApiOperation<'a> {
         Self { schemas, method, path, parameters, object: json!({}) }
     }
 
-    /// The first line of `doc` is the summary, and the others are the description.
+    /// Sets the tag, the operation id and the documentation. The first line of `doc` is the
+    /// summary, and the others are the description.
     pub fn named(mut self, tag: &str, id: &str, doc: &[&str]) -> Self {
         self.set("tags", json!([tag]));
         self.set("operationId", json!(id));
@@ -81,10 +82,12 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
+    /// Adds the `Idempotency-Key` request header.
     pub fn idempotent(self) -> Self {
         self.header("Idempotency-Key", "A retry with the same key takes effect only once.")
     }
 
+    /// Adds the `If-Match` and `If-None-Match` request headers.
     pub fn conditional(self) -> Self {
         self.header("If-Match", "The `ETag` that the key must have.")
             .header("If-None-Match", "`*`: the key must not exist.")
@@ -118,6 +121,7 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
+    /// Adds a JSON response with the schema of `T`.
     pub fn json<T: JsonSchema>(self, status: u16) -> Self {
         let schema = self.schemas.response::<T>();
         self.content(status, JSON, schema)
@@ -132,6 +136,7 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
+    /// Adds a text response.
     pub fn text(self, media_type: &str) -> Self {
         self.content(200, media_type, json!({ "type": "string" }))
     }
@@ -144,6 +149,7 @@ impl<'a> ApiOperation<'a> {
         )
     }
 
+    /// Adds a `204 No Content` response.
     pub fn empty(mut self) -> Self {
         self.response(204);
         self
