@@ -72,8 +72,8 @@ pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
         finder.add_run();
         finder.add_watched();
         let mut sources = finder.sources;
-        // A file modified during the scan may have been read before the change, so drop such a
-        // timestamp.
+        // A file modified during the scan may have been read before the change. Record the newest
+        // modification time only if it precedes the scan.
         let youngest_ms = latest_change_ms(&service.dir, &sources);
         sources.youngest_ms = youngest_ms.filter(|youngest_ms| *youngest_ms <= started_ms);
         scan.sources.insert(service.name.clone(), sources);

@@ -152,8 +152,8 @@ impl BuildInputs {
         self.linked.extend(tree.files.into_iter().filter_map(stamped));
     }
 
-    /// Returns whether `known` is the digest of these inputs. Also accepts the first release's
-    /// digest, which covered all files.
+    /// Returns whether `recorded_digest` is the digest of these inputs. Also accepts the first
+    /// release's digest, which covered all files.
     fn matches_digest(&self, recorded_digest: &str, command: &str) -> bool {
         let mut all = self.files.clone();
         all.extend(self.ignored.iter().map(|(path, stamp)| (path.clone(), *stamp)));
@@ -227,7 +227,8 @@ pub(super) struct BuildRecord {
     outputs: BTreeSet<String>,
 }
 
-/// A file that changed during a build. Either the build or the user wrote it.
+/// A file that changed during a build. Either the build or the user wrote it. `bytes` is a
+/// fingerprint of its content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct TouchedFile {
     bytes: Option<String>,
@@ -238,8 +239,8 @@ struct TouchedFile {
 }
 
 impl TouchedFile {
-    /// A user may save a text file during many consecutive builds, but hardly a binary during every
-    /// build since the first.
+    /// A file that changes during this many consecutive builds counts as an output. The threshold
+    /// for binaries is lower, because users rarely edit one during a build.
     const BUILDS_UNTIL_OUTPUT: u8 = 10;
     const BINARY_BUILDS_UNTIL_OUTPUT: u8 = 2;
 

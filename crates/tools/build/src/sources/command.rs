@@ -50,7 +50,8 @@ pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<ParsedCommand> {
             words => all.push(ParsedCommand { dir: dir.clone(), words: words.to_vec() }),
         }
     }
-    // The words after the script are its arguments, which may also be files.
+    // The words after the script are its arguments, which may also be files. Return them as
+    // arguments of the placeholder command `true`.
     let arguments = command.words.iter().skip_while(|word| *word != script).skip(1);
     let words: Vec<_> = ["true".to_owned()].into_iter().chain(arguments.cloned()).collect();
     all.extend((words.len() > 1).then(|| ParsedCommand { dir: command.dir.clone(), words }));
