@@ -27,7 +27,7 @@ impl AdminClient {
         self.with_body(Method::POST, "/v1/apply".into(), request)
     }
 
-    /// Returns the JSON of [`synod_api::Registrations`].
+    /// Returns the JSON of [`synod_api::RegistrationList`].
     pub fn list_services_json(&self, params: &ServiceParams) -> ResponseFuture<'_, Value> {
         self.fetch(with_query("/v1/services", params))
     }

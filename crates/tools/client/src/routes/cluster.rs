@@ -66,7 +66,8 @@ impl AdminClient {
         discard(self.with_body(Method::POST, "/v1/revision".into(), &RevisionSkip { past }))
     }
 
-    /// Has no timeout, because the member may first have to write a large snapshot.
+    /// Downloads a backup. There is no timeout, because the member may first have to write a large
+    /// snapshot.
     pub fn download_snapshot(&self) -> ResponseFuture<'_, Response<Incoming>> {
         Box::pin(self.get_raw("/v1/snapshot"))
     }

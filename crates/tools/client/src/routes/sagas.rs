@@ -38,7 +38,8 @@ impl<'a> AppClient<'a> {
         self.client.with_body(Method::POST, path, details)
     }
 
-    /// The daemon accepts only retry, undo and give-up.
+    /// Applies a decision to all sagas that were restored from a backup. The daemon accepts only
+    /// retry, undo and give-up.
     pub fn decide_restored_sagas(
         self,
         decision: SagaDecision,
