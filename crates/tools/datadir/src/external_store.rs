@@ -36,7 +36,7 @@ pub struct ClusterListing {
 }
 
 impl ExternalStore {
-    /// Connects to the first reachable member from `url` or `known`.
+    /// Connects to the first reachable member from `url` or `cached_members`.
     pub async fn connect(
         url: &StoreUrl,
         cached_members: Option<&StoreMembers>,

@@ -210,7 +210,7 @@ fn loopback_address(port: u16) -> String {
 }
 
 fn choose_ports(size: u8) -> io::Result<Vec<LocalMemberConfig>> {
-    // Held until all are chosen, so that none is chosen twice.
+    // Keep each listener open until all ports are chosen, so that no port is chosen twice.
     let mut listeners = Vec::new();
     let mut free_port = || {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;

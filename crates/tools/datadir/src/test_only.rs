@@ -1,7 +1,8 @@
 //! Records the apps that a data directory has run only in tests.
 //!
-//! An app's events and its services' `data` belong together. A test may therefore replace `data`
-//! with a copy only in a data directory that holds none of the real app's events.
+//! `synod test` runs an app on a copy of its services' `data` directories. Those files must stay
+//! consistent with the app's events in the store. A test may therefore use the copy only in a data
+//! directory that holds none of the real app's events.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -15,7 +16,8 @@ use crate::test_sandbox;
 /// Marks the app as test-only, unless it has run here on its real data. Returns whether it is marked.
 pub fn mark(data_dir: &DataDir, app: &str) -> Result<bool> {
     let marker = marker(data_dir, app);
-    // Logs outlive `down`, in every release.
+    // A log directory shows that the app has run here before, because no release deletes logs on
+    // `synod down`. In that case, leave the marker as it is.
     if !data_dir.path().join("logs").join(app).exists() {
         fs::create_dir_all(&marker)
             .with_context(|| format!("cannot create {}", marker.display()))?;
@@ -23,10 +25,11 @@ pub fn mark(data_dir: &DataDir, app: &str) -> Result<bool> {
     Ok(marker.exists())
 }
 
-/// Records that the app runs here on its real data. Fails if the daemon cannot reach that data.
+/// Removes the test-only marker, because the app now runs here on its real data. Fails if the
+/// daemon is in a test's sandbox, which hides that data.
 pub fn clear(data_dir: &DataDir, app: &str) -> Result<()> {
     test_sandbox::reject_daemon_in_other_sandbox(data_dir)?;
-    // A `synod up` that a test's command runs still gets the copy.
+    // Inside a test's sandbox, `synod up` still uses the copied data, so keep the marker.
     if test_sandbox::is_inside() {
         return Ok(());
     }
