@@ -25,7 +25,7 @@ pub async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> V
     let (quota, subscriptions) = tokio::join!(quota::read(client, app), subscriptions);
     let quota_finding = quota.and_then(|quota| quota::cause(app, quota));
     let mut findings: Vec<_> = quota_finding.into_iter().chain(subscriptions).collect();
-    // Listing sagas would create a keyspace for an app that has none.
+    // Skip an app that has stored nothing: listing its sagas would create its keyspace.
     if quota.is_none_or(|quota| quota.used_bytes > 0) {
         findings.extend(sagas::stuck(client, app).await);
     }

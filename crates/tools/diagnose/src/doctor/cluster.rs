@@ -207,7 +207,7 @@ fn check_states(cluster: &[PolledMember]) -> DoctorFinding {
         let by_digest = by_index.entry(health.applied).or_default();
         by_digest.entry(&health.digest).or_default().push(polled.name());
     }
-    // A member that loads a snapshot reports index zero with a placeholder state.
+    // Skip index zero, which a member reports with a placeholder state while it loads a snapshot.
     if let Some((index, by_digest)) = by_index.range(1..).find(|(_, digests)| digests.len() > 1) {
         let mut sides: Vec<String> = by_digest.values().map(|names| names.join(", ")).collect();
         sides.sort();

@@ -248,7 +248,7 @@ fn check_authority(cluster: &[PolledMember]) -> Option<DoctorFinding> {
         matching.map(|(polled, _)| polled).collect::<Vec<_>>()
     };
     let (holders, others) = (members_by_authority(true), members_by_authority(false));
-    // A member that did not report may have it.
+    // A member that did not respond may hold the authority too.
     let is_certain = holders.len() + others.len() == cluster.len();
     match (&holders[..], others.first()) {
         ([], Some(_)) => Some(DoctorFinding::warning(

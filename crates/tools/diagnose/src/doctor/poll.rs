@@ -77,7 +77,7 @@ pub(super) async fn fetch_status(client: &AdminClient) -> Result<StatusSample> {
     Ok(StatusSample { status, clock_offset_ms })
 }
 
-/// Polls the cluster through the member behind `client`, whose status is `first`.
+/// Polls the cluster through the member behind `client`, whose status is `contacted_member`.
 pub(super) async fn poll_members(
     client_at: &dyn Fn(&str) -> Result<AdminClient>,
     client: &AdminClient,

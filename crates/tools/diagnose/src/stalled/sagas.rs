@@ -1,4 +1,4 @@
-//! Stuck sagas. All services may be healthy while a customer waits for a refund.
+//! Reports stuck sagas, which service health does not reveal.
 
 use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason};
@@ -21,7 +21,8 @@ pub(super) async fn stuck(client: &AdminClient, app: &str) -> Vec<Cause> {
     [restored, others].iter().filter_map(|sagas| cause(app, sagas, is_partial)).collect()
 }
 
-/// Either all of `sagas` are restored, or none is.
+/// Describes stuck sagas. Either all of `sagas` were restored from a backup, or none was.
+/// `is_partial` means that the list was truncated.
 fn cause(app: &str, sagas: &[SagaView], is_partial: bool) -> Option<Cause> {
     let (state, remedy) = if sagas.first()?.restored {
         ("stuck after a restore", RESTORED_REMEDY)

@@ -50,7 +50,8 @@ fn legacy_block_reason(status: &SubscriptionStatus) -> Option<String> {
         return None;
     }
     status.wait_reason.clone().or_else(|| {
-        // Only the first unfinished event is known not to have succeeded since it failed.
+        // Trust the last failure only if it belongs to the first unfinished event. Any other event
+        // may have succeeded since.
         let failure =
             status.failure.as_ref().filter(|item| item.position == status.position + 1)?;
         Some(format!("event {}: {}", failure.position, failure.reason))
@@ -64,7 +65,8 @@ fn dead_letters(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
         1 => "a dead letter".to_owned(),
         count => format!("{count} dead letters"),
     };
-    // The last failure is no evidence: its event may still be retried, or may have succeeded since.
+    // Do not quote the last failure: its event need not be a dead letter, since it may still be
+    // retried or may have succeeded.
     let text = "dead letters are not retried automatically".to_owned();
     Some(Cause {
         app: Some(app.to_owned()),

@@ -17,8 +17,8 @@ const TRACES_MAX: usize = 5;
 /// Statuses to search for directly, in case traces with handled errors crowd out the failures.
 const STATUSES: [u16; 4] = [500, 502, 503, 504];
 
-/// Adds failed requests to the facts of all services, or of `only`. Slow requests are added just
-/// for `only`, since most apps have some.
+/// Adds failed requests to the facts of all services, or of `selected_service`. Slow requests are
+/// added only for a selected service, since most apps have some.
 pub(super) async fn add(
     client: &AdminClient,
     reader: &LogReader,
