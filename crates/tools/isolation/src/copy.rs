@@ -105,7 +105,7 @@ impl DataCopy {
     }
 
     /// Saves all directories as of one moment. If some are in use, saves nothing and returns those.
-    /// Links that are `allowed` keep their real target.
+    /// Links in `allow_list` (the values of `--allow`) keep their real target.
     pub fn save(&mut self, allow_list: &[String]) -> Result<Vec<PathBuf>> {
         let (_locks, busy) = self.lock()?;
         if !busy.is_empty() {
@@ -113,7 +113,8 @@ impl DataCopy {
         }
         let (mut pending, mut links) = (self.directories(), BTreeMap::new());
         while let Some(real) = pending.pop_first() {
-            // A link to a socket or to nothing dangles in the copy.
+            // Skip paths that are saved already, and sockets and missing targets, whose links then
+            // dangle in the copy.
             if self.is_saved(&real) || !(real.is_dir() || real.is_file()) {
                 continue;
             }
@@ -238,7 +239,7 @@ fn escaping_links(root: &Path) -> std::io::Result<Vec<(PathBuf, PathBuf)>> {
             } else if kind.is_symlink() {
                 let target = fs::read_link(entry.path())?;
                 let escapes = |part| matches!(part, Component::RootDir | Component::ParentDir);
-                // These name a descriptor or the state of whichever process opens them.
+                // Leave these links alone: their targets depend on the process that opens them.
                 let is_per_process = ["/proc", "/dev/fd", "/dev/stdout", "/dev/stderr"]
                     .iter()
                     .any(|path| target.starts_with(path));

@@ -36,7 +36,7 @@ impl RealApp {
         let default_app = without_profile(&copy.path, data_dir);
         let mut running = Vec::new();
         for dir in &daemon_dirs {
-            // An unreadable directory belongs to another user.
+            // Skip an unreadable directory, which belongs to another user.
             if offline::is_running(dir, &copy.name).unwrap_or(false) {
                 let client = AdminClient::new(&DataDir::resolve(Some(dir.clone()))?.socket());
                 let app = if client.is_up().await {
@@ -81,7 +81,8 @@ impl RealApp {
 
     /// Fails if a fixed port of `copy` belongs to another process, which would get the copy's requests.
     pub fn check_ports(&self, copy: &App, allow_list: &[String]) -> Result<()> {
-        // The port of a real service is free while that service restarts.
+        // Check the real services' fixed ports too, because such a port is free while its service
+        // restarts.
         let real_ports: BTreeSet<u16> =
             self.running_services.iter().flat_map(fixed_ports).collect();
         let is_taken = |port: &u16| {

@@ -93,7 +93,8 @@ impl Sandbox {
         for (real, working) in copy.copies().filter(|(real, _)| real.is_dir()) {
             self.namespaces.bind(&working, real).with_context(|| hide_error_message(real))?;
             self.mount_points.borrow_mut().push(real.to_owned());
-            // A working directory keeps referring to the directory below a new mount.
+            // Enter the working directory again, or it would still refer to the real directory
+            // under the new mount.
             if self.working_dir.starts_with(real) {
                 env::set_current_dir(&self.working_dir)?;
             }

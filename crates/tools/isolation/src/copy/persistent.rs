@@ -26,10 +26,11 @@ impl DataCopy {
         Ok(true)
     }
 
-    /// Like [`Self::save`], but the result becomes the working copy once it is complete.
+    /// Like [`Self::save`], but the result becomes the working copy once it is complete. If some
+    /// directories are in use, the copy is empty and they are returned.
     pub fn save_unless_busy(&mut self, allow_list: &[String]) -> Result<Vec<PathBuf>> {
         let original = self.base.join(ORIGINAL_DIR);
-        // An interrupted command leaves a partial copy.
+        // Remove the partial copy that an interrupted command may have left.
         if original.exists() {
             fs::remove_dir_all(&original)
                 .with_context(|| format!("cannot remove {}", original.display()))?;
