@@ -26,7 +26,8 @@ const SUPERSEDED_MESSAGE: &str = "a later `synod migrate` has taken over, or thi
 
 /// The reason why copying or following stopped.
 pub(crate) enum MigrationError {
-    /// The replay cannot continue from the copy. Another copy recovers.
+    /// The changes since the copy cannot be replayed, for this reason. The migration recovers by
+    /// copying the differences again.
     CopyAgain(&'static str),
     Failed(anyhow::Error),
     /// Another migration has taken over.
@@ -99,7 +100,8 @@ impl MigrationClient {
             options.probe_key = prefix.to_owned();
         }
         options.tasks = tasks.child();
-        // The operator chose this member, and so trusts it.
+        // Accept a PBFT member, although no quorum verifies its responses: the operator chose this
+        // member, and so trusts it.
         options.allow_unverified = true;
         let store = EtcdStore::connect(options).await.map_err(|error| {
             let message = format!("failed to connect to {url}, and nothing was changed: {error}");

@@ -168,7 +168,7 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Copies the leases that `changes` need.
+    /// Copies the leases that `changes` need to the target.
     pub(crate) async fn copy_leases(
         &self,
         changes: &mut [KeyChange],
@@ -177,8 +177,8 @@ impl Migration<'_> {
         self.leases.copy(&needed).await?;
         for change in changes {
             if let KeyChange::Put(kv) = change {
-                // A lease that no longer exists is dropped here. The deletion of its key is
-                // replayed later.
+                // Write the key without its lease if that no longer exists at the source. The key's
+                // deletion is replayed later.
                 kv.lease = kv.lease.filter(|lease| self.leases.is_copied(*lease));
             }
         }

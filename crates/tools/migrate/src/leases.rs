@@ -86,7 +86,8 @@ impl LeaseMirror {
         }
         self.copied.borrow_mut().remove(&id);
         if self.is_partial {
-            // The lease expires, unless its owner now renews it at the target.
+            // Let the lease expire instead of revoking it, because its owner may already use it at
+            // the target.
             return Ok(());
         }
         none_if_missing(with_retries(async || self.target.store.lease_revoke(id).await).await)

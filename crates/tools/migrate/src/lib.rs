@@ -84,7 +84,7 @@ pub async fn run(
     )
     .await?;
     let access = &options.target_access;
-    // `SYNOD_ENDPOINT` may hold a list.
+    // The URL may come from `SYNOD_ENDPOINT`, which can list several members. Use the first.
     let to =
         options.target_url.split_once(',').map_or(options.target_url.as_str(), |(first, _)| first);
     let target =

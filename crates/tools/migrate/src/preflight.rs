@@ -65,7 +65,7 @@ impl Migration<'_> {
         if self.source.storage_usage().await?.used <= quota {
             return Ok(());
         }
-        // The source's size includes history, which is not copied.
+        // The source's size includes history, which is not copied, so measure the live keys.
         let mut scanner = KeyScanner::new(&self.source, &self.keys, Some(source_revision));
         let mut needed_bytes = 0;
         while let Some(kv) = scanner.next().await? {

@@ -191,6 +191,7 @@ impl Migration<'_> {
 }
 
 impl GuardedWrite {
+    /// Returns whether `existing` satisfies the write's compare, if it has one.
     fn expects(&self, existing: &KeyValue) -> bool {
         match &self.condition {
             None => true,
