@@ -180,7 +180,8 @@ pub async fn start(data_dir: &DataDir) -> Result<()> {
 pub async fn start_isolated(data_dir: &DataDir) -> Result<()> {
     let is_setting = |name: &OsString| name.to_string_lossy().starts_with("SYNOD_");
     let settings: Vec<OsString> = env::vars_os().map(|(name, _)| name).filter(is_setting).collect();
-    // The default port is the real app's address, even while that app is down.
+    // Use any free port: the default one is reserved for the user's main daemon, even while that is
+    // down.
     spawn_daemon(data_dir, &settings, &[("SYNOD_GATEWAY_PORT", "0")]).await
 }
 

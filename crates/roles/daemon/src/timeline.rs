@@ -91,8 +91,10 @@ struct AppTracker {
 }
 
 impl AppTracker {
-    /// Cancel safety: an app's events are recorded and `known` is updated without an await in
-    /// between.
+    /// Records events whenever an app changes.
+    ///
+    /// Cancel safety: an app's events are recorded and `last_statuses` is updated without an await
+    /// in between.
     async fn follow(&mut self, store: Arc<dyn Store>) {
         let ranges = ["apps/", "instances/", "status/"].map(KeyRange::prefix);
         let mut follow = RangeWatcher::new(store, SYNOD, ranges);

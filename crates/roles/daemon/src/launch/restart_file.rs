@@ -65,7 +65,7 @@ pub(crate) fn exists(data_dir: &DataDir) -> bool {
     data_dir.restart_file().exists()
 }
 
-/// Returns the reason that no daemon is connected.
+/// Returns whether the daemon is running, has crashed, or was stopped cleanly.
 pub(crate) fn liveness(data_dir: &DataDir) -> DaemonLiveness {
     match LockFile::holder(&data_dir.lock()) {
         Ok(Some(_)) => DaemonLiveness::Running,
