@@ -24,7 +24,8 @@ pub fn log_to_stderr(level: Option<&str>) {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(false)
-        // Reporting a failed write to stderr would panic in the task that logs.
+        // Ignore failed writes: the subscriber would report them to stderr too, and panic in the
+        // task that logs.
         .log_internal_errors(false)
         .finish();
     // Fails only if a subscriber is already set.
