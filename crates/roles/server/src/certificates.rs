@@ -67,7 +67,8 @@ impl ServerCertificates {
     }
 
     pub(crate) fn expiries(&self) -> Vec<CertificateExpiry> {
-        // The operator's certificate and key files take effect without a reload.
+        // The operator's certificate and key files take effect without a reload, so read their
+        // expiry again.
         let auto_reloaded =
             self.file_sets.iter().filter(|set| !matches!(set, CertificateFiles::Member(_)));
         auto_reloaded.for_each(|set| self.record_chain_expiry(set));

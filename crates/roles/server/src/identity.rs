@@ -31,7 +31,7 @@ use crate::pending_join;
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest that a restart waits for the id of the cluster that `--join` names.
 const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(1);
-/// Members that are started together may come up in any order.
+/// Joining is retried, because members that are started together may come up in any order.
 const JOIN_ATTEMPTS: u32 = 30;
 /// The longest that a busy cluster is retried. An earlier learner may need a long time to catch up
 /// and free its slot.
@@ -96,7 +96,8 @@ async fn check_join_target(
     else {
         return Ok(());
     };
-    // The flags of a forced member still name the old cluster.
+    // After `--force-new-cluster`, a leftover `--join` still names the old cluster, so a mismatch
+    // is expected.
     if data_dir.force_report().exists() {
         return Ok(());
     }

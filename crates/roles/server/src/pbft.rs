@@ -63,7 +63,7 @@ impl PbftServerConfig {
         Ok(Self { name: name.clone(), epochs, key, listen_peer, listen_native })
     }
 
-    /// Opens the member, and serves its native port under the `clients` tasks.
+    /// Opens the member, and serves its native port under `client_tasks`.
     pub(crate) async fn open(
         self,
         config: &MemberConfig,

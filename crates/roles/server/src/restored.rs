@@ -12,14 +12,19 @@ const SKIP_EPOCH: Duration = Duration::from_secs(1_735_689_600);
 /// More than a store writes on average, and few enough that positions stay below 2^53 for hundreds of restores.
 const SKIPPED_PER_SECOND: f64 = 100_000.0;
 
-/// Returns a number of revisions to skip that also covers the writes since any earlier restore of the same store.
+/// Returns the number of revisions that a restore skips, so that it reuses none that clients have
+/// seen. The number grows with time, so it also covers the writes since any earlier restore of the
+/// same store.
 pub fn revisions_to_skip(now: SystemTime) -> u64 {
     let elapsed = now.duration_since(UNIX_EPOCH + SKIP_EPOCH).unwrap_or_default();
     REVISIONS_SKIPPED + (elapsed.as_secs_f64() * SKIPPED_PER_SECOND) as u64
 }
 
-/// Writes the last event position to `sagas-restored` for each app with running sagas or triggers, which makes those
-/// sagas wait for an operator. Returns a warning for each app with running sagas.
+/// Makes restored sagas wait for an operator, because the old cluster may have continued them after
+/// the backup.
+///
+/// Writes the last event position to `sagas-restored` for each app with running sagas or a trigger
+/// cursor (`sagas-heard`). Returns a warning for each app with running sagas.
 pub fn mark_sagas_restored(backup: &mut Backup) -> Result<Vec<String>, Error> {
     let state = backup.state_mut();
     let app_of = |name: &str| Some(name.strip_prefix("app/")?.split('/').next()?.to_owned());

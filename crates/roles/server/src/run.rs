@@ -32,7 +32,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between attempts to create the etcd front, which usually fail for lack of a quorum.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The interval at which a member logs that it still waits for its first comparison of checksums.
+/// The interval between log lines while a starting member waits to verify its state against its
+/// peers' checksums.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(7);
 
 /// The usual default limit on open files.
@@ -129,7 +130,8 @@ async fn serve(
 ) -> Result<ServerShutdown> {
     let signing_key = config.signing_key.as_deref().map(read_key).transpose()?;
     let mut interrupts = Interrupts::new()?;
-    // A SIGHUP during startup is handled afterwards.
+    // Install the handler early, so that a SIGHUP during startup is deferred instead of killing the
+    // process.
     let hangups = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
     let tasks = Tasks::new();
     let client_tasks = tasks.child();

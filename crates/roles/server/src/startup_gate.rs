@@ -21,17 +21,17 @@ use synod_task::{BoxFuture, TaskKind, Tasks};
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
-/// The longest that a connection is held. A client's disconnect cannot be detected before it is
-/// served.
+/// The longest that a connection is held. The limit frees abandoned connections, since a disconnect
+/// is not detected while one is held.
 const CONNECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest that a request is held. It matches the front's wait for a leader.
 const REQUEST_WAIT_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The two ends of the pipe that forwards a held request.
+/// The task kind for both ends of the pipe that forwards a held request.
 const FORWARD_TASK: TaskKind = TaskKind::transient("early-request").graceful();
 
-/// An HTTP/2 request that arrives before the store is ready.
+/// The task kind for an HTTP/2 request that arrives before the store is ready.
 const EARLY_STREAM_TASK: TaskKind = TaskKind::transient("early-stream").graceful();
 
 /// The buffer size of the forwarding pipe.
@@ -154,7 +154,8 @@ impl EtcdPort {
                 self.clone().handle_early_request(request, common_name.clone(), is_local);
             Box::pin(async { Ok(response.await) })
         });
-        // The client then reconnects and reaches the next stage.
+        // Close the connection when the stage changes, so that the client reconnects to the next
+        // stage's handler.
         let shutdown = Box::pin(async move { stage.changed().await.unwrap_or_default() });
         serve_http(HttpStream::new(io), service, options, shutdown)
     }

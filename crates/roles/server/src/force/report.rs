@@ -60,7 +60,7 @@ impl ForceReport {
         let SalvageReport { log_corruption, lost_up_to, corrupt_snapshots, .. } = &self.salvage;
         let mut text = match log_corruption {
             None => "not damaged".to_owned(),
-            // The text after the semicolon is advice for a normal start.
+            // Drop the text after the semicolon, which is advice for a normal start.
             Some(corruption) => {
                 format!("DAMAGED: {}", corruption.to_string().split(';').next().unwrap_or_default())
             }
