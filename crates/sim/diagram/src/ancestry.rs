@@ -297,8 +297,8 @@ impl<'a> Ancestry<'a> {
         selected.extend(lost);
     }
 
-    /// Adds the faults of the selected nodes and the network during the selected period, including
-    /// earlier faults that are still active.
+    /// Adds the faults of the selected nodes and the network (node 0) during the selected period,
+    /// including earlier faults that are still active.
     fn add_faults(&self, selected: &mut BTreeSet<usize>) {
         let (Some(first), Some(last)) = (selected.first().copied(), selected.last().copied())
         else {

@@ -91,6 +91,8 @@ impl SvgLayout {
         }
     }
 
+    /// Assigns the y coordinates. `base` is the y of the current instant, and `cursors` holds the
+    /// bottom of each lane's last shape.
     fn place(&mut self, model: &DiagramModel<'_>) {
         let points = points(model);
         let times = || points.iter().map(|point| point.at);

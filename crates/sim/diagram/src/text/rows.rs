@@ -190,8 +190,8 @@ impl<'a> RowRenderer<'a> {
         let is_delivered = !lost && arrow.outcome != MessageOutcome::InFlight;
         let remark = event.remark().map(|remark| format!("({remark})"));
         let dash = if arrow.is_late { self.symbols.late } else { self.symbols.dash };
-        // A delivered message spans the whole distance between the lanes, and any other two thirds
-        // of it.
+        // A delivered message's arrow spans the whole distance between the lanes. An undelivered
+        // one stops at two thirds.
         let span = right - left - 1;
         let length = if is_delivered { span } else { (span * 2 / 3).max(4).min(span) };
         let cell = |offset: usize| if is_right { from + offset } else { from - offset };
