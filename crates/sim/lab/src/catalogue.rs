@@ -68,8 +68,9 @@ impl KnownBug {
     #[must_use]
     pub fn is_detected_by(&self, oracle: &str) -> bool {
         match self.id {
-            // A recovered entry may not be durable yet, and committing an entry of the current term
-            // also guards against that. The bug itself is that a committed entry is overwritten.
+            // R1 can also trip the durability oracle, by committing a recovered entry that is not
+            // durable yet. That is a side effect: the bug itself is that a committed entry is
+            // overwritten.
             "R1" => oracle != "durability",
             // Paxos guarantees agreement, not progress, so a longer duel of proposers proves
             // nothing.
@@ -79,8 +80,8 @@ impl KnownBug {
     }
 }
 
-/// The catalogue's sections, in order. A bug belongs to the first section that contains its id;
-/// other bugs come last.
+/// The catalogue's sections in order, each as an id letter and a range of id numbers. A bug belongs
+/// to the first section that contains its id; other bugs come last.
 const SECTIONS: [(char, RangeInclusive<u16>); 8] = [
     ('P', 1..=u16::MAX),
     // Elections, commitment, membership and reads.

@@ -5,6 +5,7 @@ use synod_oracle::{OracleVerdict, Oracles};
 use synod_record::{ConsensusProtocol, Script, Violation};
 use synod_world::{RecordingMode, RunResult, run};
 
+/// The result of running a script under all oracles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckedRun {
     pub violation: Option<Violation>,

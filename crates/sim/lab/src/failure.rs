@@ -36,7 +36,7 @@ impl FailureReport {
     #[must_use]
     pub fn replay_command(&self) -> Option<String> {
         if self.mutant.is_some() {
-            // Release builds contain no mutants.
+            // The `synod` binary contains no mutants, so the replay needs `cargo xtask`.
             let (mutant, path) = (self.mutant?, self.path.as_ref()?);
             return Some(format!("cargo xtask mutants replay {mutant} {}", path.display()));
         }
@@ -90,7 +90,8 @@ pub fn trace_with_violation(trace: Option<Trace>, violation: Option<&Violation>)
     let has_violation =
         trace.events.iter().any(|event| matches!(event.kind, TraceEventKind::Violation { .. }));
     if let (Some(violation), false) = (violation, has_violation) {
-        // The final scan found the violation, so attach it to the last event of the affected node.
+        // The violation was found after the run, by the final scan of the store. Attach it to the
+        // last event of the affected node.
         let node = violation.nodes.first().copied().unwrap_or_default();
         let cause = trace.events.iter().rposition(|event| event.node == node);
         let cause = cause.and_then(|at| u32::try_from(at).ok()).map(EventId);

@@ -108,7 +108,7 @@ impl MutantSearch<'_> {
             "R62" => vec![Profile::Storage],
             // Only this profile loses whole log segments.
             "R90" => vec![Profile::Storage],
-            // Only in this profile do members report on each other's identity.
+            // Only this profile runs the peer identity checks, which this bug breaks.
             "R63" => vec![Profile::Strangers],
             _ => vec![
                 Profile::Safety,
@@ -145,7 +145,7 @@ impl MutantSearch<'_> {
         SearchOutcome::Survived { seeds_tried, baseline_failures }
     }
 
-    /// Runs a script that was written for the bug.
+    /// Runs a script that was written for the bug. Returns `None` unless it kills the mutant.
     pub fn run_scenario(
         &self,
         name: &str,
@@ -308,7 +308,8 @@ mod tests {
             panic!("mutant survived")
         };
         assert_eq!(kill.source, KillSource::Seed { profile: Profile::Disk, seed: 62 });
-        // 50 of each profile, 50 of safety, and 62 - 50 of disk.
+        // One batch of 50 for each of the six profiles, then a second batch of safety, then disk
+        // seeds 51 to 62.
         assert_eq!(kill.seeds_tried, 300 + 50 + 12);
         assert_eq!((kill.shrunk_size.calls, shrunk.event_count()), (0, 0));
     }

@@ -43,13 +43,14 @@ impl ScriptRng {
             .expect("no more than `high`")
     }
 
-    /// Samples an approximately exponential distribution. The logarithm is interpolated linearly
-    /// between powers of two.
+    /// Samples an approximately exponential distribution, as `-mean * ln(u)` for a uniform `u` in
+    /// (0, 1). Computes in fixed point with 16 fractional bits, and interpolates the logarithm
+    /// linearly between powers of two.
     pub(crate) fn exponential(&mut self, mean: u64) -> u64 {
-        const LN_2_FIXED_POINT: u128 = 45_426; // × 2^16
+        const LN_2_FIXED_POINT: u128 = 45_426;
         let sample = self.inner.next_u64() | 1;
         let zeros = sample.leading_zeros();
-        let mantissa = (sample << zeros) >> 47; // from 1 to 2, × 2^16
+        let mantissa = (sample << zeros) >> 47; // in [1, 2), fixed point
         let negative_log2 = u128::from((u64::from(zeros) << 16) + (2 << 16) - mantissa);
         u64::try_from((u128::from(mean) * negative_log2 * LN_2_FIXED_POINT) >> 32)
             .unwrap_or(u64::MAX)

@@ -102,7 +102,8 @@ struct SeedConfig {
     profile: Profile,
     members: u32,
     clients: u32,
-    /// The election timeout, which is the unit for other durations.
+    /// Other durations are sampled as multiples of this timeout. Under PBFT, it is the view-change
+    /// timeout.
     election_timeout_us: u64,
     duration_us: u64,
     /// The time at which clients stop calling; at most `duration_us`.
@@ -158,7 +159,8 @@ impl SeedConfig {
         };
         // Sometimes stop the workload early, because new requests could hide a stall.
         let workload_percent = if rng.percent(20) { rng.uniform(50, 90) } else { 100 };
-        // Only PBFT samples `Lies`, so that the random sequence of other profiles is unaffected.
+        // Only the Byzantine profile samples the Byzantine class, so that the random sequence of
+        // other profiles is unaffected.
         let is_sampled =
             |class: &FaultClass| *class != FaultClass::Byzantine || profile == Profile::Byzantine;
         let classes = FaultClass::ALL.into_iter().filter(is_sampled).filter(|class| {

@@ -1,7 +1,10 @@
 //! `cargo xtask mutants`: injects known bugs one at a time and searches for seeds that detect them.
 //!
+//! An injected bug is a *mutant*, and a script that detects it is a *kill*. A kill is *pinned* by
+//! recording it in `testdata/kills.json`, which CI replays.
+//!
 //! The active mutant is process-wide, so each search runs in a child process. That also lets the
-//! parent kill a search whose mutant hangs.
+//! parent stop a search whose mutant hangs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -186,7 +189,8 @@ fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
     Ok(if survivor_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Time past its limit in which a search may finish its last mutated and clean runs.
+/// Extra time after the time limit, in which a child process may finish its last runs before it is
+/// killed.
 const GRACE_SECONDS: u64 = 30;
 
 /// Runs the search in a child process. Returns `None` on timeout.
@@ -212,7 +216,8 @@ fn hunt_in_child(bug: &KnownBug, options: &HuntOptions) -> anyhow::Result<Option
         command.arg("--save").arg(dir);
     }
     let mut child = command.stdout(Stdio::piped()).spawn().context("failed to start the search")?;
-    // The child keeps its own time limit unless the mutant hangs a run.
+    // The child enforces the time limit itself. This deadline is for a mutant that makes a run
+    // hang.
     let deadline = Instant::now() + Duration::from_secs(bounds.seconds + GRACE_SECONDS);
     // The child prints one line, which fits the pipe buffer, so it never blocks on writing.
     let status = loop {
@@ -254,7 +259,8 @@ fn hunt_one(bug: &'static KnownBug, bounds: &SearchBounds) -> anyhow::Result<Chi
         jobs: bounds.jobs,
         replays_max: bounds.replays,
     };
-    // Try the scenario first: a bug has one because seeds detect it slowly or not at all.
+    // Try the bug's saved script (its scenario) first: a bug has one only if seeds detect it slowly
+    // or not at all.
     let name = format!("{}.json", bug.id);
     let scenario = scenario_path(&name);
     let scenario_outcome = if scenario.exists() && !bounds.pin {

@@ -2,7 +2,7 @@
 //! seeds -- --profile safety --seeds 1..2000`.
 //!
 //! This is `synod lab run` without the rest of the binary. With the `marks` feature, it also lists
-//! the marks that no seed hit.
+//! the coverage marks (named places in the code) that no seed reached.
 
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::PathBuf;
@@ -89,8 +89,8 @@ fn main() -> anyhow::Result<ExitCode> {
 /// Number of seeds per profile that run twice, to check that a run depends only on its script.
 const DETERMINISM_SEEDS: u64 = 50;
 
-/// The sweep fails if more than one in this many histories is undecided, because the checker is
-/// then unreliable.
+/// The sweep fails if the linearizability checker gives up on more than one in this many histories,
+/// because too much would go unchecked.
 const UNDECIDED_ONE_IN: u64 = 100;
 
 fn sweep_all(options: &SeedsArgs) -> anyhow::Result<ExitCode> {
@@ -186,7 +186,7 @@ fn replay_pinned_kills(options: &SeedsArgs, path: &std::path::Path) -> anyhow::R
     Ok(ExitCode::FAILURE)
 }
 
-/// Shrinks a failure and prints its footer.
+/// Prints the failure report, after shrinking and saving the script as `options` specify.
 fn report_failure(
     options: &SeedsArgs,
     seed: Option<(Profile, u64)>,

@@ -1,7 +1,7 @@
 //! Delta debugging on lists.
 
-/// Removes the items that `still_fails` does not need. Tries the whole list first, then halves,
-/// quarters, and so on down to single items.
+/// Removes as many items as possible while `still_fails` holds for the rest. Tries to remove the
+/// whole list first, then halves, quarters, and so on down to single items.
 pub(super) fn minimize<T: Clone>(items: &[T], mut still_fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut remaining = items.to_vec();
     let mut chunk_size = remaining.len();

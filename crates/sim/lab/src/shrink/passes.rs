@@ -169,8 +169,8 @@ pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     });
 }
 
-/// Limit on listed message faults. Removing more would exhaust the replay budget, and the result
-/// would be unreadable.
+/// Runs with more messages than this are not shrunk message by message: that would exhaust the
+/// replay budget, and the result would be unreadable.
 const MESSAGE_FAULTS_MAX: usize = 4_000;
 
 /// Replaces network randomness with an explicit outcome for every message, then keeps only the
@@ -288,7 +288,7 @@ pub(super) fn simplify_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
             call.item.retries = false;
         }
     });
-    // Longer scripts are too long to read call by call, so skip them.
+    // Simplifying single calls only helps if the script is short enough to read.
     const READABLE_CALLS_MAX: usize = 50;
     if shrinker.best.calls.len() > READABLE_CALLS_MAX {
         return;

@@ -24,8 +24,9 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
             rollback_at,
             Fault::RollBackDirectory { member, is_image: rng.percent(40), down_us },
         );
-        // Crash peers that have the newer writes, so that they lose their latest record of peer
-        // progress and are down when the copy starts.
+        // Peers detect a rollback from their record of the member's progress. Make that harder:
+        // crash some of them, so that they lose their latest record and are down when the copy
+        // starts.
         for other in timeline.members.clone() {
             if other != member && timeline.config.is_enabled(FaultClass::Crash) && rng.percent(40) {
                 let peer_down_us = timeline.sample_duration(5, 600, rng);

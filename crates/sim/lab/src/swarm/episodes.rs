@@ -1,8 +1,8 @@
 //! Schedules faults as a sequence of episodes, each a group of related faults.
 //!
 //! The leader is unknown when a script is generated, so an episode that targets the leader first
-//! transfers leadership to its target. Such a nemesis needs tens of seeds where untargeted faults
-//! need thousands.
+//! transfers leadership to its target. Targeted faults find a bug in tens of seeds where untargeted
+//! faults need thousands.
 
 mod crashes;
 mod disks;

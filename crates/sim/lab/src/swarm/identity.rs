@@ -1,4 +1,5 @@
-//! Generates faults in which a member returns after being removed, edited or wiped.
+//! Generates faults for the peer identity checks: a member restarts after its removal, with wrong
+//! records of its peers' identities, or with an empty disk.
 
 use synod_record::{Fault, OperatorAction};
 

@@ -1,9 +1,10 @@
 //! Generates calls for two clients that reuse a few lease ids and race with lease expiry.
 //!
-//! The *holder* claims an id and attaches a key. The *breaker* revokes the lease while the holder
-//! claims the id again. If both requests are in the log when the leader's timer fires, the expiry
-//! of the old lease is applied after the grant of the new one. That window is one commit long, so
-//! calls at random times would miss it.
+//! The *holder* acquires a lease with a chosen id and attaches a key. The *revoker* revokes the
+//! lease while the holder acquires the id again. If both requests are in the log when the leader's
+//! expiry timer fires, the expiry of the old lease is applied after the grant of the new one, and
+//! must not end the new one. That window is one commit long, so calls at random times would miss
+//! it.
 
 use synod_record::{ClientCall, ClientId, Key, Serial, StoreCall, Timed};
 
@@ -15,7 +16,7 @@ pub(super) const CLIENTS: u32 = 2;
 /// Lease `id` uses the lock key `FIRST_LOCK + id`, which is distinct from other clients' locks.
 const FIRST_LOCK: Key = 100;
 
-/// Generates the calls of `holder` and of the breaker, `holder + 1`, sorted by time.
+/// Generates the calls of `holder` and of the revoker, `holder + 1`, sorted by time.
 pub(super) fn calls(
     config: &SeedConfig,
     holder: ClientId,

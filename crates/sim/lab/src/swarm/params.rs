@@ -38,15 +38,16 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     let is_low_throughput = in_flight_max < 8 || append_bytes_max < 1 << 10;
     let client_timeout_factor =
         if is_low_throughput { rng.uniform(5, 15) } else { rng.uniform(1, 10) };
-    // Losing a session must not make a request run twice, or be reported as not applied when it
-    // was.
+    // Sometimes force client sessions to be evicted. That must not make a request run twice, or be
+    // reported as not applied when it was.
     let sessions_max = if rng.percent(15) { config.clients / 2 + 1 } else { 0 };
     let session_idle_us = if rng.percent(15) { timeout_us * rng.uniform(2, 20) } else { 0 };
     let limits_replay = config.profile == Profile::Storage && rng.percent(50);
     let replay_bytes_max = if limits_replay { rng.log_uniform_u32(1, 8 << 10) } else { 0 };
     let (feature_level, upgraded_us, record_file_bytes) = match config.profile {
         _ if config.has_streams => stream_params(config, rng),
-        // A new cluster's default level lacks conditional revokes.
+        // This profile revokes leases conditionally, which the default feature level does not
+        // support.
         Profile::Keyspace => (STREAMS_LEVEL, 0, 0),
         _ => (0, 0, 0),
     };
@@ -92,7 +93,7 @@ pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams
     let delay_min_us = rng.log_uniform(20, 1_000).min(config.election_timeout_us / 50);
     let is_paxos = config.profile == Profile::Paxos;
     let delay_mean_us = match rng.uniform(0, 9) {
-        // Messages of one ballot arrive during the next.
+        // Long delays, so that messages of one Paxos ballot arrive during the next.
         0..=3 if is_paxos => {
             rng.log_uniform(config.election_timeout_us / 20, config.election_timeout_us / 8)
         }
@@ -150,7 +151,8 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     };
     let is_hdd = config.profile == Profile::Storage && rng.percent(40);
     DiskParams {
-        // 10 ms, or a second for slow syncs, capped so that elections still succeed.
+        // A hard disk syncs in 10 ms, so a slow sync takes a second. The cap lets elections still
+        // succeed.
         sync_min_us: if is_hdd {
             (config.election_timeout_us / 8).min(10_000)
         } else {
@@ -186,8 +188,8 @@ pub(super) fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockParams {
     ClockParams { offset_us, rate_ppm }
 }
 
-/// Returns a random rate of up to `max` in `percent` percent of calls if enabled, and zero
-/// otherwise.
+/// Samples a fault rate of up to `max` parts per million. The rate is nonzero with probability
+/// `percent`, and only if `is_enabled`.
 fn sample_rate_ppm(is_enabled: bool, percent: u32, max: u32, rng: &mut ScriptRng) -> u32 {
     let sample =
         if rng.percent(70) { rng.log_uniform_u32(500, max) } else { rng.uniform_u32(max / 2, max) };

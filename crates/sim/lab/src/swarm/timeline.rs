@@ -63,7 +63,7 @@ impl<'a> FaultTimeline<'a> {
         self.members.len() / 2 + 1
     }
 
-    /// Samples a duration between `low` and `high` percent of the election timeout, in
+    /// Samples a duration between `min_percent` and `max_percent` of the election timeout, in
     /// microseconds.
     pub(super) fn sample_duration(
         &self,

@@ -171,7 +171,7 @@ impl ClientWorkload<'_> {
         let start = rng.uniform(0, start_max);
         let mut mean_gap_us = (end - start) / u64::from(count + 1);
         if is_paxos {
-            // Calls after the decision test nothing, so issue them early.
+            // Paxos decides only one value, and later calls test nothing, so issue them early.
             mean_gap_us /= 8;
         }
         let mut at = start;

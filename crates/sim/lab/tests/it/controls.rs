@@ -8,8 +8,8 @@ use synod_lab::{check_script, read_script, run_script, trace_with_violation};
 use synod_record::Fault;
 use synod_world::RecordingMode;
 
-/// Asserts that the script violates `oracle`, and passes without its last lie. `--nocapture` shows
-/// the diagram.
+/// Asserts that the script violates `oracle`, and passes without its last Byzantine fault.
+/// `--nocapture` shows the diagram.
 fn assert_violates(name: &str, oracle: &str) {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut script =

@@ -41,8 +41,8 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
             faults.extend(members.iter().map(|member| Timed { at_us, item: make_fault(*member) }));
         }
     }
-    // After helping some members advance, the liars go silent, so the honest members must converge
-    // alone.
+    // The Byzantine members may have helped only some members advance. Silence them at the end, so
+    // that the honest members must converge alone.
     if rng.percent(30) {
         let (at_us, attack) = (config.duration_us, Lie::Silent { to: config.initial_members() });
         let make_fault = |member| Fault::Lie { member, lie: attack.clone(), for_us: None };
@@ -69,7 +69,7 @@ fn pick_byzantine_members(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<u32> 
     rng.sample(&(1..=candidates).collect::<Vec<_>>(), count as usize)
 }
 
-/// Picks one lie, or several that only work together.
+/// Picks one attack, or several that only work together.
 fn pick_attacks(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
     let timeout_us = config.election_timeout_us;
     let initial_members = config.initial_members();

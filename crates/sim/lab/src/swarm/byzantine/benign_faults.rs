@@ -6,7 +6,7 @@ use crate::FaultClass;
 use crate::rng::ScriptRng;
 use crate::swarm::SeedConfig;
 
-/// Maximum number of episodes per fault class.
+/// Maximum number of episodes (groups of simultaneous faults) per fault class.
 const EPISODES_MAX: [(FaultClass, u32); 7] = [
     (FaultClass::Clock, 2),
     (FaultClass::Crash, 6),

@@ -12,7 +12,8 @@ pub(super) fn disk_fault(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Sc
     }
     let member = timeline.pick_member(rng);
     let for_us = timeline.sample_duration(10, 600, rng);
-    // A Paxos node's disk does not record its owner, so exclude disk swaps.
+    // Kind 7 swaps two disks. Exclude it for Paxos, whose disks do not record their owner, so a
+    // node could not detect the swap.
     let last_kind = if timeline.config.profile == Profile::Paxos { 6 } else { 7 };
     match rng.uniform(0, last_kind) {
         0..=2 => timeline.add(at, Fault::DiskStuck { member, for_us }),

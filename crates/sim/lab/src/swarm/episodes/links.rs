@@ -80,6 +80,7 @@ pub(super) fn partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
     for_us
 }
 
+/// Isolates several members one after another, then reconnects them in random order.
 pub(super) fn staggered_isolation(
     at: u64,
     timeline: &mut FaultTimeline<'_>,
