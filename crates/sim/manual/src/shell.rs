@@ -14,7 +14,8 @@ const DIALECT: Dialect = Dialect {
 const COMMAND_PREFIXES: [&str; 9] =
     ["!", "do", "else", "exec", "if", "sudo", "then", "until", "while"];
 
-/// Returns each command's words, without leading assignments or redirections.
+/// Returns each command's words, without redirections, leading assignments or prefixes such as
+/// `sudo`.
 pub(crate) fn commands(script: &str) -> Vec<Vec<String>> {
     let strip_shell_syntax = |words: Vec<String>| {
         let is_prefix = |word: &String| {
