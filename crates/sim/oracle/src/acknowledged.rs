@@ -2,8 +2,8 @@
 //! "persistent state").
 //!
 //! An undamaged disk loses no durable data. A damaged one may lose acknowledged entries. The member
-//! must then mark them as unknown, and must not act as if it never had them (Alagappan et al.,
-//! "Protocol-aware recovery for consensus-based storage", 2018).
+//! must then mark them as possibly lost (`lost_up_to`), and must not act as if it never had them
+//! (Alagappan et al., "Protocol-aware recovery for consensus-based storage", 2018).
 
 use synod_base::{LogIndex, LogPosition};
 

@@ -110,7 +110,7 @@ fn check_condition(
     let cursors = &op.stream_cursors;
     let (serial, newest) = (record.serial, cx.records.newest());
     match expect {
-        // The caller has already checked for duplicates.
+        // `New` only forbids a duplicate, which `check_record` has already ruled out.
         ExpectedStreamState::Anything | ExpectedStreamState::New => Ok(()),
         ExpectedStreamState::NoUnreadOfSameKind => {
             let mut unread = cx.records.between(cursors.read_position, newest).iter();

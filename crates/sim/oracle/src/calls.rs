@@ -117,7 +117,8 @@ impl CallHistory {
             }
         }
         self.clients.entry(op.client).or_default().record(&op.call, outcome);
-        // A watch's response may carry a future revision.
+        // A watch's response carries its start revision, which may not exist yet and so does not
+        // count as seen.
         if let (CallEnd::Completed(revision), false) =
             (end, matches!(op.call, StoreCall::Watch { .. }))
         {

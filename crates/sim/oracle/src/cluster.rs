@@ -129,7 +129,7 @@ pub(crate) struct TrackedMember {
 #[derive(Debug, Default)]
 pub(crate) struct ClusterTracker {
     members: BTreeMap<MemberId, TrackedMember>,
-    /// By index, from 1.
+    /// The first observed commit of each log index. Element 0 is for index 1.
     slots: Vec<Option<CommittedSlot>>,
     /// The newest entry that any member knows to be committed.
     pub(crate) max_commit_index: LogIndex,

@@ -5,7 +5,7 @@
 //! older entries, however widely they are replicated (§5.4.2, figure 8).
 //!
 //! The shadow disks determine durability. Only leaders may advance the commit index. An entry that
-//! a damaged member marks as unknown still counts as a replica.
+//! a damaged member marks as possibly lost still counts as a replica.
 
 use synod_base::{LogIndex, LogPosition, MemberId};
 use synod_raft::{Membership, RaftRole};

@@ -12,7 +12,6 @@ use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 /// Remembers the first state seen at each index.
 #[derive(Debug, Default)]
 pub(crate) struct DigestOracle {
-    /// By index.
     first_seen_by_index: Vec<Option<(LogPosition, Digest, MemberId)>>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A lease is [guaranteed to live](crate::leases) for its TTL, regardless of operations in flight
 //! for an earlier lease with that id. During that time calls must find it, its keys must stay, and
-//! its id must not be granted again. Only a `LeaseBreak` that names a value written after the lease
-//! was requested may end it sooner.
+//! its id must not be granted again. Only a conditional revocation may end it sooner, and only if
+//! its condition names a value that was written after the lease was requested.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,13 +20,13 @@ use crate::truth::RevisionChange;
 pub(crate) struct LeaseIdOracle {
     /// The newest acknowledged lease for each id.
     claims: BTreeMap<LeaseId, ClaimedLease>,
-    /// The serials named by `LeaseBreak` calls.
+    /// For each id, the serials that its conditional revocations expect.
     revoke_conditions: BTreeMap<LeaseId, Vec<Serial>>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct ClaimedLease {
-    /// Its keys are written after this revision.
+    /// The newest revision seen when the lease was requested. Its keys are written later.
     request_revision: Revision,
     /// The time of the response to the grant or latest renewal.
     confirmed_at: Time,

@@ -1,4 +1,5 @@
-//! Checks that a lock has only one holder, in true time, while its lease is guaranteed to live.
+//! Checks that a lock has only one holder, by the simulator's clock, while its lease is guaranteed
+//! to live.
 //!
 //! A client knows only when it sent a keep-alive, not when it arrived. The lease is therefore
 //! guaranteed for its TTL from the send time, reduced by the drift of the fastest clock (Gray and
@@ -296,7 +297,7 @@ impl LeaseOracle {
     }
 }
 
-/// Returns the earliest time at which a lease may expire if its renewal was sent at `sent`.
+/// Returns the earliest time at which a lease may expire if its renewal was sent at `sent_at`.
 pub(crate) fn earliest_expiry(cx: &OracleContext<'_>, sent_at: Time, ttl: Duration) -> Time {
     let max_drift_ppm = cx.script.clock.rate_ppm.iter().copied().max().unwrap_or(0).max(0);
     let rate = 1_000_000 + u64::from(max_drift_ppm.unsigned_abs());

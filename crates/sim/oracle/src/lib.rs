@@ -3,16 +3,18 @@
 //! An oracle only observes. It changes nothing, and the code under test is unaware of it.
 //! [`Oracles`] runs all of them:
 //!
-//! - **Client responses.** A unique serial in each value identifies its write, so one pass checks
-//!   each response against the ground truth (`serial`). A search for a valid order of the calls
-//!   relies only on the responses (`linearizability`). Watches, spans, leases and locks, sessions
-//!   and the final state have their own oracles.
+//! - **Client responses.** Each written value contains a unique serial number that identifies its
+//!   write. One pass can therefore check each response against the ground truth, which is the
+//!   history that the members applied (`serial`). A search for a valid order of the calls relies
+//!   only on the responses (`linearizability`). Watches, spans, leases and locks, sessions and the
+//!   final state have their own oracles.
 //! - **Streams.** Each record is compared with its append (`appends`), its predecessors
 //!   (`stream_order`), other members' files (`record_files`) and read results (`record_reads`).
 //! - **Member state.** Raft's invariants (Raft figure 3), one per file, are checked after every
 //!   state change.
-//! - **Messages.** No message may be sent before the state that it promises is durable. A shadow of
-//!   each disk tracks durability, so every message is checked even without a crash.
+//! - **Messages.** No message may be sent before the state that it promises is durable. A model of
+//!   each disk (`shadow`) tracks which writes are durable, so every message is checked even without
+//!   a crash.
 //!
 //! All checks are incremental: their cost depends on the size of a change, not of the state.
 

@@ -73,7 +73,7 @@ pub(crate) struct LinearizabilityOracle {
     keys: BTreeMap<Key, Vec<RegisterStep>>,
     in_flight: BTreeMap<OpId, u64>,
     event_count: u64,
-    /// The number of keys checked. `unknown` counts the inconclusive ones.
+    /// The number of keys checked, including the inconclusive ones.
     pub(crate) checked_keys: u64,
     pub(crate) inconclusive_keys: u64,
 }

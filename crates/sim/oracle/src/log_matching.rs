@@ -14,7 +14,7 @@ use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 /// Remembers every entry that any log has held.
 #[derive(Debug, Default)]
 pub(crate) struct LogMatchingOracle {
-    /// By index: usually one entry.
+    /// The entries seen at each index, one per term.
     seen: Vec<Vec<ObservedEntry>>,
     /// The number of times that each member has started.
     generations: BTreeMap<MemberId, u32>,
@@ -27,7 +27,7 @@ struct ObservedEntry {
     /// The term of the entry before; `None` when it was not in memory.
     previous_term: Option<Term>,
     first_holder: MemberId,
-    /// The generation in which member `by` had the entry.
+    /// The start count of `first_holder` when it had the entry.
     generation: u32,
     /// Whether another member has had the entry too.
     is_shared: bool,

@@ -55,7 +55,7 @@ pub(crate) trait Oracle {
 
 /// State shared by all oracles.
 pub(crate) struct OracleContext<'a> {
-    /// The current true time.
+    /// The current time on the simulator's clock, without any member's drift.
     pub(crate) now: Time,
     pub(crate) script: &'a Script,
     /// All calls so far.
@@ -101,12 +101,12 @@ pub(crate) fn member_name(member: MemberId) -> String {
     format!("n{}", member.get())
 }
 
-/// Returns a member's diagram column.
+/// Returns a member's node id in traces and violations.
 pub(crate) fn member_node(member: MemberId) -> NodeId {
     NodeId::try_from(member.get()).unwrap_or(NodeId::MAX)
 }
 
-/// Returns a client's diagram column.
+/// Returns a client's node id in traces and violations. The simulator numbers clients from 1000.
 pub(crate) fn client_node(client: ClientId) -> NodeId {
     1000 + client
 }

@@ -58,7 +58,8 @@ impl Default for OracleOptions {
     }
 }
 
-/// An oracle's category, as abbreviated in the mutant kill matrix.
+/// An oracle's category. The lab prints these letters in its table of which oracles detect which
+/// mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OracleCategory {
     /// State digests.

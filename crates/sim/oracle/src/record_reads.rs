@@ -74,8 +74,8 @@ fn check_forward(
         .then(|| format!("read nothing after {last}, but {} had been seen", op.min_position))
 }
 
-/// Checks a forward read of one stream. It must not skip a record up to `next`, or be empty if the
-/// stream has unread records up to `floor`.
+/// Checks a forward read of one stream. It must not skip a record up to the returned cursor `next`,
+/// or be empty if the stream has unread records up to `min_position`.
 fn check_stream(
     cx: &OracleContext<'_>,
     op: &TrackedCall,

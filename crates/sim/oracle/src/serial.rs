@@ -1,7 +1,7 @@
 //! Checks every response against the ground truth, in one pass.
 //!
-//! Each write has a unique serial and each response a revision, so responses can be checked
-//! independently:
+//! Each write has a unique serial number in its value, and each response a revision, so responses
+//! can be checked independently:
 //!
 //! - A read must return exactly the state at its revision.
 //! - A linearizable read must not be older than any revision seen before its invocation (Herlihy
@@ -67,8 +67,8 @@ impl Oracle for SerialOracle {
 }
 
 impl SerialOracle {
-    /// Checks that a key is not deleted more often than clients requested. Locks are exempt,
-    /// because they also expire with their leases.
+    /// Checks that a key is not deleted more often than clients requested. Locks (the keys from
+    /// `LOCK_KEYS` up) are exempt, because they also expire with their leases.
     fn check_delete(
         &mut self,
         cx: &OracleContext<'_>,

@@ -108,7 +108,7 @@ impl ShadowLog {
         self.terms.get(usize::try_from(offset).ok()?).copied()
     }
 
-    /// Returns whether the entry is stored, covered by the base, or marked as unknown.
+    /// Returns whether the entry is stored, covered by the base, or marked as possibly lost.
     pub(crate) fn holds(&self, entry: LogPosition) -> bool {
         entry.index < self.base.index
             || entry.index == self.base.index && self.term_at(entry.index).is_none()
@@ -167,7 +167,8 @@ impl ShadowDisk {
         let steps = self.decode_job(job);
         for step in &steps {
             if let ShadowStep::Write(_, ShadowRecord::Truncate(last)) = step {
-                // Later entries were truncated on purpose.
+                // The member truncates later entries on purpose, so a restart need not recover them
+                // even if they were acknowledged.
                 if self.acked.index > last.index {
                     self.acked = *last;
                 }
@@ -261,7 +262,7 @@ impl ShadowDisk {
         min_last
     }
 
-    /// Returns whether a record that clears the unknown marker is in flight.
+    /// Returns whether a record that clears `lost_up_to` is in flight.
     pub(crate) fn may_clear_lost_marker(&self) -> bool {
         self.in_flight_records()
             .any(|(_, record)| record == ShadowRecord::MaybeLost(LogPosition::ZERO))
@@ -327,7 +328,7 @@ impl ShadowDisk {
         }
         self.durable.hard_state = state.hard_state;
         self.durable.lost_up_to = state.lost_up_to;
-        // A newer snapshot may have been damaged.
+        // Lower the marker to the recovered base, because a newer snapshot may have been damaged.
         self.durable.snapshot_marker = state.base;
         self.snapshots.insert(state.base.index);
         self.record_vote();
@@ -475,7 +476,8 @@ pub(crate) fn content_hash(kind: u64, bytes: &[u8]) -> u64 {
     checksum(kind, bytes)
 }
 
-/// Returns whether `new` is a valid successor of `old`.
+/// Returns whether a hard state may change from `old` to `new`: the term never falls, and a vote
+/// never changes within a term.
 fn is_valid_transition(old: HardState, new: HardState) -> bool {
     old.term < new.term || old.term == new.term && (old.vote.is_none() || old.vote == new.vote)
 }

@@ -1,5 +1,6 @@
-//! Checks that a forced or restored cluster has the data that it claims, and reports the entries
-//! that are uncertain.
+//! Checks a successor: a new cluster that disaster recovery starts from one member's disk (forced)
+//! or backup (restored). It must have the data that it claims, and must report the entries that may
+//! not have been committed.
 
 use synod_base::{LogIndex, MemberId, Revision};
 use synod_record::{KeyRead, Observation, Successor};

@@ -18,7 +18,8 @@ pub(crate) enum SearchOutcome {
     Linearizable,
     /// The search exceeded its visit limit.
     Unknown,
-    /// No valid order exists. `stuck` is the call that blocked the longest partial order.
+    /// No valid order exists. `blocking_step` is the index of the call that blocked the longest
+    /// partial order.
     Violation {
         blocking_step: usize,
     },
@@ -134,7 +135,6 @@ struct HistoryNode {
     next: usize,
 }
 
-/// The sentinel node.
 const SENTINEL: usize = 0;
 
 impl HistoryList {

@@ -20,7 +20,8 @@ fn delete(harness: &mut OracleHarness) -> CheckResult {
     harness.apply(&[(FIRST_LOCK_KEY + 3, None)])
 }
 
-/// Returns a history in which the first lease was broken and the second was just granted.
+/// Returns a history in which the first lease was revoked and a second with the same id was just
+/// granted.
 fn harness_with_reused_id() -> OracleHarness {
     let mut harness = OracleHarness::new();
     claim(&mut harness).expect("a lease");

@@ -282,7 +282,7 @@ fn damaged_member_must_mark_lost_entries() {
     };
     let state = RaftSummary { vote: vote(1), ..FakeLog::new(&[1]).follower(1, 0) };
     restart(RaftSummary { lost_up_to: log_position(3, 1), ..state })
-        .expect("lost entries are marked unknown");
+        .expect("lost entries are marked as possibly lost");
     assert_eq!(failed_oracle(restart(state)), "acknowledged");
 }
 
