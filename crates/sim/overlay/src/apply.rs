@@ -8,7 +8,7 @@ use std::ops::Range;
 use crate::switch::pack;
 use crate::{CodeAddition, CodeReplacement, Overlay, OverlayError, OverlayErrorKind};
 
-/// A bug may leave a variable unused, or code unreachable.
+/// Prepended to each patched file, because a bug may leave a variable unused or code unreachable.
 const ALLOW_WARNINGS: &str = "#![allow(warnings)] ";
 /// The crate root that the switch module is appended to.
 const BASE_CRATE_ROOT: &str = "crates/core/base/src/lib.rs";
@@ -167,7 +167,7 @@ fn overlaps(path: &str, edits: &[SourceEdit<'_>]) -> Vec<OverlayError> {
     edits.iter().enumerate().filter_map(overlap_error).collect()
 }
 
-/// Renders `text[span]` with `changes`, which must be sorted and lie within `span`.
+/// Renders `text[span]` with `edits`, which must be sorted and lie within `span`.
 fn render(text: &str, span: Range<usize>, mut edits: &[SourceEdit<'_>]) -> String {
     let mut patched = String::new();
     let mut copied_end = span.start;

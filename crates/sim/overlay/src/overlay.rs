@@ -41,11 +41,11 @@ pub struct CodeAddition {
 pub struct CodeReplacement {
     /// Relative to the workspace root.
     pub path: String,
-    /// A unique enclosing snippet, needed if `right` is not unique.
+    /// A unique enclosing snippet, needed if `original` is not unique.
     pub within: Option<String>,
-    /// The original code: an expression or whole statements.
+    /// An expression or whole statements. The overlay file's key is `right`.
     pub original: String,
-    /// The code with the bug.
+    /// The code with the bug. The overlay file's key is `wrong`.
     pub mutated: String,
 }
 
