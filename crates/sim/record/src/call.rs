@@ -16,12 +16,13 @@ pub type LeaseName = u32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId(pub u64);
 
-/// A client operation. Every written value contains a serial, which identifies the write.
+/// A client operation. Every written value contains a [`Serial`], a unique number that identifies
+/// the write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StoreCall {
-    /// Appends `count` records to a stream atomically. With `is_once`, the records have idempotency
-    /// keys, so the client can retry without a session and they are still stored once.
+    /// Appends `count` records to a stream atomically. With `has_dedup_key`, the store deduplicates
+    /// the records, so the client can retry without a session.
     Append {
         stream: Key,
         serial: Serial,
@@ -70,7 +71,8 @@ pub enum StoreCall {
         limit: Option<usize>,
         linearizable: bool,
     },
-    /// Revokes the lease with this id, if lock `key` still holds what client `holder` attached with `serial`.
+    /// Revokes lease `id` if lock `key` still has the value that client `holder` wrote with
+    /// `serial`.
     #[serde(rename = "lease-break")]
     LeaseRevokeIf {
         id: u32,
@@ -151,12 +153,12 @@ pub enum StoreCall {
     },
 }
 
-/// The precondition of an append, relative to its client's knowledge.
+/// The precondition of an append, relative to the state that its client has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ExpectedStreamState {
     Anything,
-    /// None of the records exists yet. Only detectable for records with idempotency keys.
+    /// None of the records exists yet. Only detectable for records with dedup keys.
     New,
     /// The stream has no record of this kind that the client has not read.
     #[serde(rename = "none-like")]
@@ -179,14 +181,14 @@ pub struct KeyRead {
 /// The result of a call. Each call has these outcomes:
 ///
 /// - `Append`: `Appended`.
-/// - `Get`, `GetAll`, `GetSpan`: `Seen`.
-/// - `ReadBack`, `ReadOn`, `ReadStream`: `Records`.
-/// - `Attach`, `Put`, `PutBoth`, `PutIfSpan`, `CompareAndPut`, `Lock`: `Written`.
+/// - `Get`, `GetAll`, `GetSpan`: `Keys`.
+/// - `ReadAllStreams`, `ReadStream`, `ReadStreamBackward`: `Records`.
+/// - `Put`, `PutBoth`, `PutIfSpanUnchanged`, `PutWithLease`, `CompareAndPut`, `Lock`: `Written`.
 /// - `Delete`, `DeleteSpan`, `Unlock`: `Written`, where `succeeded` is whether a key was deleted.
 /// - `Compact`: `Written` with the compaction revision.
 /// - `Watch`: `Written` with the first revision to be delivered, once the watch is open.
-/// - `LeaseClaim`, `LeaseGrant`, `LeaseKeepAlive`: `Lease`.
-/// - `LeaseBreak`, `LeaseRevoke`: `Lease` with a TTL of zero.
+/// - `LeaseGrant`, `LeaseGrantWithId`, `LeaseKeepAlive`: `Lease`.
+/// - `LeaseRevoke`, `LeaseRevokeIf`: `Lease` with a TTL of zero.
 /// - Any: `Failed` or `Unknown`. An impossible call, such as a keep-alive for a lease that was
 ///   never granted, fails immediately.
 #[derive(Clone, Debug, PartialEq, Eq)]

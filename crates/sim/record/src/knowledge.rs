@@ -34,7 +34,8 @@ impl ClientKnowledge {
                 let found = reads.iter().find(|read| read.key == *key);
                 self.update_key(*key, *revision, found.copied());
             }
-            // A span read may cover only some keys, or an earlier revision.
+            // A span read may cover only some keys, or an earlier revision, so it updates no key's
+            // version.
             (StoreCall::GetSpan { .. }, CallOutcome::Keys { revision, .. }) => {
                 self.newest_revision = self.newest_revision.max(*revision);
             }
@@ -138,7 +139,7 @@ pub struct StreamCursors {
     pub revision: Revision,
     /// The start of the next backward read; zero for the end of the stream.
     pub backward_from: Position,
-    /// The last record returned by a forward read.
+    /// The revision of the last record that a forward read returned.
     pub forward_after: Revision,
 }
 

@@ -6,13 +6,13 @@ pub type ClientId = u32;
 /// One of a handful of keys that clients share. Locks are keys from [`FIRST_LOCK_KEY`] on.
 pub type Key = u32;
 
-/// The first lock key: lock `n` is key `LOCK_KEYS + n`. Ordinary keys are smaller.
+/// Lock `n` is key `FIRST_LOCK_KEY + n`. Ordinary keys are smaller.
 pub const FIRST_LOCK_KEY: Key = 1 << 16;
 
 /// A number that is written at most once in a run, and so identifies a write.
 pub type Serial = u64;
 
-/// Returns a key's name in the store: `k3`, or `lock3` for `LOCK_KEYS + 3`.
+/// Returns a key's name in the store: `k3`, or `lock3` for `FIRST_LOCK_KEY + 3`.
 #[must_use]
 pub fn key_name(key: Key) -> String {
     match key.checked_sub(FIRST_LOCK_KEY) {

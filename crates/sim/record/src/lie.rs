@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ClientId;
 
-/// One way in which a Byzantine member, a *liar*, breaks the protocol. It otherwise runs the
-/// production code. All liars of a run share their keys and received messages.
+/// One way in which a Byzantine member breaks the protocol. The member otherwise runs the
+/// production code. All Byzantine members of a run share their signing keys and received messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Lie {
@@ -64,7 +64,7 @@ pub enum Lie {
     WrongCertificates,
     /// Sends new views that drop or replace prepared batches, or lack a quorum.
     WrongNewView,
-    /// Sends false results to clients, the same ones as the other liars.
+    /// Sends false results to clients, the same ones as the other Byzantine members.
     WrongReplies,
     /// Offers a false snapshot, sends bytes that differ from its offer, or sends them slowly.
     WrongSnapshots,

@@ -10,7 +10,7 @@ use synod_wal::FileName;
 
 use crate::{CallOutcome, ClientId, KeyRead, OpId, StoreCall};
 
-/// Identifies a column of the diagram: members start at 1, clients at 1000, and 0 is the simulator.
+/// Identifies a participant of a run: members start at 1, clients at 1000, and 0 is the simulator.
 pub type NodeId = u32;
 
 /// An event of a run. Observers receive events in order, stamped with true time, which has no clock
@@ -126,15 +126,16 @@ pub enum Observation<'a> {
     },
 }
 
-/// A cluster that was forced or restored from another one.
+/// A new cluster that disaster recovery created from the simulated one: either forced from one
+/// member's directory, or restored from a backup.
 #[derive(Clone, Debug)]
 pub struct Successor {
     /// The last entry that it claims to have from the old cluster.
     pub last_entry: LogPosition,
-    /// The number of entries up to `last` that it reports as possibly uncommitted; `None` if it was
-    /// restored.
+    /// The number of entries up to `last_entry` that it reports as possibly uncommitted; `None` if
+    /// it was restored.
     pub uncertain_entries: Option<u64>,
-    /// The old cluster's revision at that entry.
+    /// The old cluster's revision at `last_entry`.
     pub inherited_revision: Revision,
     /// The new cluster's initial revision.
     pub revision: Revision,
@@ -142,14 +143,14 @@ pub struct Successor {
     pub reads: Vec<KeyRead>,
 }
 
-/// The cluster's state at the end of a run, for the final scan.
+/// The cluster's state at the end of a run, for the oracles' final checks.
 #[derive(Clone, Debug, Default)]
 pub struct EndState {
     /// Whether all calls finished and the members converged. If not, the other fields show the
     /// state when the run stopped.
     pub converged: bool,
-    /// The running members of the cluster, in ascending order. In liveness mode, only the core
-    /// quorum.
+    /// The running members of the cluster, in ascending order. In liveness mode, only the quorum
+    /// that was healed.
     pub members: Vec<MemberEndState>,
     /// The voters according to the leader.
     pub voters: Vec<MemberId>,

@@ -34,7 +34,7 @@ pub struct Script {
     pub calls: Vec<Timed<ClientCall>>,
     /// Faults and operator actions by time.
     pub faults: Vec<Timed<Fault>>,
-    /// Messages whose delivery the script fixes explicitly.
+    /// Messages whose delivery the script specifies instead of deriving it from the seed.
     #[serde(rename = "fates")]
     pub message_faults: Vec<ScriptedMessageFault>,
     /// The time at which faults and calls stop. Healing and the final checks follow.
@@ -42,7 +42,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Returns the members that lie at any time. They count as faulty for the whole run.
+    /// Returns the members that have a [`Lie`] at any time. They count as faulty for the whole run.
     #[must_use]
     pub fn byzantine_members(&self) -> BTreeSet<MemberNumber> {
         let byzantine_member = |fault: &Timed<Fault>| match fault.item {
@@ -58,7 +58,7 @@ impl Script {
 pub enum ConsensusProtocol {
     /// Single-decree Paxos.
     Paxos,
-    /// Registers on PBFT.
+    /// A small register store on PBFT.
     Pbft,
     /// The store on Raft.
     Raft,
@@ -203,12 +203,12 @@ pub enum Fault {
         member: MemberNumber,
     },
     /// A removed member that has exited is restarted, with a directory edited to hold wrong
-    /// incarnations for all peers.
+    /// incarnations (data directory ids) for all peers.
     #[serde(rename = "comeback")]
     RestartRemoved {
         member: MemberNumber,
     },
-    /// The member's directory is copied, for a later `PutBack`.
+    /// The member's directory is copied, for a later `RollBackDirectory`.
     #[serde(rename = "copied")]
     CopyDirectory {
         member: MemberNumber,
@@ -229,8 +229,8 @@ pub enum Fault {
         member: MemberNumber,
         for_us: u64,
     },
-    /// The next sync fails, and its pages are dropped. With `is_kept`, some are written, and the
-    /// kernel caches the rest as clean. The member halts and restarts after `down_us`.
+    /// The next sync fails, and its pages are dropped. With `keeps_pages`, some are written, and
+    /// the kernel caches the rest as clean. The member halts and restarts after `down_us`.
     DiskSyncError {
         member: MemberNumber,
         down_us: u64,
@@ -238,7 +238,8 @@ pub enum Fault {
         #[serde(rename = "is_kept")]
         keeps_pages: bool,
     },
-    /// The disk is full for `for_us`. The first `spared` operations that need space still succeed.
+    /// The disk is full for `for_us`. The first `allowed_ops` operations that need space still
+    /// succeed.
     DiskFull {
         member: MemberNumber,
         for_us: u64,
@@ -290,9 +291,9 @@ pub enum Fault {
         groups: Vec<Vec<MemberNumber>>,
         for_us: u64,
     },
-    /// The member restarts from the earlier copy of its directory. With `is_image`, it cannot
-    /// detect that the directory is a copy. The operator replaces the member if its peers reject
-    /// it.
+    /// The member restarts from the earlier copy of its directory. With `is_image`, the copy is a
+    /// disk image, which the member cannot distinguish from the original. The operator replaces the
+    /// member if its peers reject it.
     #[serde(rename = "put-back")]
     RollBackDirectory {
         member: MemberNumber,
@@ -313,7 +314,7 @@ pub enum Fault {
     },
     /// The member loses power. Before it restarts, durable bytes of its log or newest snapshot
     /// become corrupt or unreadable, or its identity file is lost. The damage stays repairable by
-    /// the peers. `place` seeds the choice of location.
+    /// the peers. `site_seed` selects the location.
     #[serde(rename = "rot")]
     BitRot {
         member: MemberNumber,
@@ -323,8 +324,8 @@ pub enum Fault {
         #[serde(default)]
         is_unreadable: bool,
     },
-    /// Like `Rot`, but a whole sector or frame holds another's contents (a misdirected write) or
-    /// its previous contents (a lost write).
+    /// Like `BitRot`, but a whole sector or frame holds another's contents (a misdirected write)
+    /// or, with `is_lost`, its previous contents (a lost write).
     SectorSwap {
         member: MemberNumber,
         #[serde(rename = "place")]
@@ -332,7 +333,7 @@ pub enum Fault {
         is_lost: bool,
         down_us: u64,
     },
-    /// Like `Rot`, but a whole log segment is lost.
+    /// Like `BitRot`, but a whole log segment is lost.
     SegmentLost {
         member: MemberNumber,
         #[serde(rename = "place")]
@@ -411,7 +412,7 @@ pub struct MessageKey {
     pub number: u64,
 }
 
-/// Fixes the delivery of one message.
+/// Specifies the delivery of one message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptedMessageFault {
     pub message: MessageKey,

@@ -43,7 +43,7 @@ impl ObservedRecord {
     }
 }
 
-/// Builds the `nth` record of an append. With `is_once`, it has an idempotency key.
+/// Builds record `index` of append `serial`.
 #[must_use]
 pub fn build_record(
     stream: Key,

@@ -11,7 +11,7 @@ pub struct EventId(pub u32);
 /// The recorded events of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Trace {
-    /// The id and name of each diagram column.
+    /// The id and name of each node, in the column order of the sequence diagram.
     pub nodes: Vec<(NodeId, String)>,
     /// The events in chronological order.
     pub events: Vec<TraceEvent>,
