@@ -8,5 +8,6 @@ pub mod proxy_routes;
 pub mod relay;
 pub mod writes;
 
-/// The name of the load task, and of its caller in the report.
+/// The name of the task that runs the user's load command. The report lists it as the caller of
+/// that command's requests.
 pub const LOAD: &str = "load";

@@ -38,7 +38,8 @@ const HOST_KEYS: [&str; 3] = ["datasource", "server", "servername"];
 const HOST_SUFFIXES: [&str; 3] = ["host", "hostaddr", "hostname"];
 /// With a loopback value, these keys set a listen address.
 const LISTEN_KEYS: [&str; 3] = ["--host", "--hostname", "HOST"];
-/// `Data Source=shop.db` names a file.
+/// Suffixes that make a `Data Source` setting a file rather than a host, as in
+/// `Data Source=shop.db`.
 const FILE_SUFFIXES: [&str; 4] = [".db", ".sqlite", ".sqlite3", ":memory:"];
 /// Variables with these suffixes may hold hosts, but also paths or email addresses.
 const MAYBE_HOST_SUFFIXES: [&str; 5] = ["_ADDR", "_ADDRESS", "_BROKERS", "_ENDPOINT", "_SERVERS"];
@@ -150,7 +151,8 @@ fn connection_string_hosts(text: &str) -> Vec<String> {
         for host in hosts {
             let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
             let is_listen_address = LISTEN_KEYS.contains(&key.as_str()) && is_loopback(host);
-            // A remote host is external even with one of the app's ports.
+            // Drop a port that Synod fills in unless the host is loopback. Its marker would make a
+            // remote host count as internal.
             let port = port.filter(|port| is_loopback(host) || !port.contains(INTERNAL_MARKER));
             match port {
                 _ if is_listen_address => {}
@@ -185,11 +187,13 @@ fn is_host_setting(key: &str, value: &str) -> bool {
         && (value.contains('/') || FILE_SUFFIXES.iter().any(|end| value.ends_with(end)));
     let is_key =
         HOST_KEYS.contains(&key.as_str()) || HOST_SUFFIXES.iter().any(|end| key.ends_with(end));
-    // URLs are handled separately. A value with `=` is the setting after an empty value, and may be
-    // a password. `$DB_HOST` is checked under its own name.
+    // Skip URLs, which `url_addresses` handles, and `$DB_HOST`, which is checked under its own
+    // name. A value with `=` comes from an empty host, as in `host= password=secret`, and must not
+    // be printed.
     is_key && !is_file && !value.contains("://") && !value.contains(['=', '$'])
 }
 
+/// Returns the addresses in a URL, given the text before and after its `://`.
 fn url_addresses(before: &str, after: &str) -> Vec<String> {
     let is_scheme_char = |c: char| c.is_ascii_alphanumeric() || "+.-".contains(c);
     let scheme = before.rsplit(|c| !is_scheme_char(c)).next().unwrap_or_default();

@@ -75,7 +75,7 @@ struct FaultProxyInner {
 struct RecordingState {
     injector: Option<FaultInjector>,
     calls: Vec<RecordedCall>,
-    /// The first response to each request with an idempotency key, by request identity.
+    /// The first response to each request with an idempotency key, by [`PendingCall::identity`].
     first_responses: BTreeMap<u64, ResponseSummary>,
 }
 
@@ -133,7 +133,7 @@ impl FaultProxy {
     }
 
     async fn serve(self, stream: TcpStream, edge: Arc<CallEdge>) {
-        // A failure only delays small writes.
+        // Ignore errors: without `TCP_NODELAY`, small writes are only delayed.
         let _ = stream.set_nodelay(true);
         let service = HttpService::new(move |request| {
             let (proxy, edge) = (self.clone(), Arc::clone(&edge));
@@ -171,14 +171,14 @@ impl FaultProxy {
     }
 
     pub(crate) fn record_trace(&self, index: usize, trace: String) {
-        // Recording may have finished.
+        // The call is gone if `finish` has already taken the recording.
         if let Some(call) = self.state().calls.get_mut(index) {
             call.trace = Some(trace);
         }
     }
 
     pub(crate) fn record_response(&self, index: usize, response: RecordedResponse) {
-        // Recording may have finished.
+        // The call is gone if `finish` has already taken the recording.
         if let Some(call) = self.state().calls.get_mut(index) {
             call.responses.push(response);
         }

@@ -15,7 +15,8 @@ pub(crate) struct ResponseSummary {
     pub(crate) status: StatusCode,
     pub(crate) location: Option<String>,
     pub(crate) body: Bytes,
-    /// Whether the caller treats most 4xx statuses as "not applied", as sagas do.
+    /// Whether a saga made the call. Sagas treat most 4xx statuses as "not applied", so rejecting
+    /// the retry of an applied request is a bug.
     pub(crate) is_saga_call: bool,
 }
 

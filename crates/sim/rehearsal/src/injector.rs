@@ -16,7 +16,8 @@ pub enum CallerKind {
     Synod,
 }
 
-/// Kills per target in one rehearsal. Restart backoff grows with each kill.
+/// The maximum number of kills per target in one rehearsal, because restart backoff grows with each
+/// kill.
 const KILLS_MAX: u32 = 2;
 
 /// A call that is about to be sent.
@@ -67,6 +68,8 @@ impl FaultInjector {
         self.plan = FaultPlan::new(0, &[]);
     }
 
+    /// Returns whether `fault` may be injected into this call, and if so counts it against the
+    /// limits.
     fn admit_fault(&mut self, fault: CallFault, request: &PendingCall<'_>) -> bool {
         let is_load = request.caller == CallerKind::Load;
         match fault {
@@ -81,7 +84,7 @@ impl FaultInjector {
             CallFault::Cut | CallFault::LoseResponse => {
                 !is_load && self.dropped_calls.insert(request.identity)
             }
-            // The load still gets its response.
+            // The load generator still gets its response, so the call does not count as dropped.
             CallFault::KillCalled if is_load => self.admit_kill(request.to),
             CallFault::KillCaller if request.caller != CallerKind::Service => false,
             _ if self.dropped_calls.contains(&request.identity) => false,

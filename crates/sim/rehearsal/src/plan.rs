@@ -1,4 +1,5 @@
-//! Assigns faults to calls, as a pure function of the seed and the call's name.
+//! Assigns faults to calls, as a pure function of the seed, the caller, the callee and the call's
+//! number.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -39,7 +40,7 @@ impl FaultPlan {
         Self { faults, period, ..plan }
     }
 
-    /// Restricts the plan to calls to `service`, which keep the same faults.
+    /// Restricts faults to calls to `service`. Those calls get the same faults as in the full plan.
     #[must_use]
     pub fn restrict_to(self, service: &str) -> Self {
         Self { only_callee: Some(service.to_owned()), ..self }

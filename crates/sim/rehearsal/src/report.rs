@@ -76,8 +76,8 @@ pub struct RehearsalReport {
 }
 
 impl RehearsalReport {
-    /// Creates a report with one finding per service that applied a request twice, followed by the
-    /// caller's `others`.
+    /// Creates a report with one finding per service that applied a request twice, followed by
+    /// `other_findings`.
     #[must_use]
     pub fn new(seed: u64, calls: Vec<RecordedCall>, other_findings: Vec<RehearsalFinding>) -> Self {
         let mut findings: Vec<RehearsalFinding> = Vec::new();

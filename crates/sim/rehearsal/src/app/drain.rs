@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_POLLS: u32 = 2;
 /// The API's limit on listed sagas per state.
 const SAGAS_MAX: usize = 1000;
-/// Failed attempts after which a delivery is no longer awaited, like a stuck saga.
+/// After this many failed attempts, a delivery counts as stalled and is no longer awaited.
 const ATTEMPTS_MAX: u32 = 10;
 
 /// Polls an app's sagas and subscriptions until they are idle.
@@ -42,7 +42,7 @@ pub struct DrainMonitor<'a> {
 #[derive(Debug, Default)]
 pub struct DrainStatus {
     pub findings: Vec<RehearsalFinding>,
-    /// Unfinished sagas that are not findings.
+    /// The number of unfinished sagas that are neither stuck nor failing.
     open_sagas: usize,
     lagging_subscriptions: usize,
     /// Whether further waiting may change the result.
@@ -131,8 +131,8 @@ impl<'a> DrainMonitor<'a> {
                 reason.contains("cannot reach its service") || reason.contains("finds nobody")
             });
         let is_stuck = saga.state == "stuck" && (!is_retrying || !failing.is_empty());
-        // An undo that has not failed is queued behind the undo of a later nested saga, which is
-        // listed separately.
+        // Undos run in reverse step order. One that has no retry scheduled may be queued behind the
+        // undo of a later nested saga, which is checked on its own.
         let nested_saga_index = steps
             .iter()
             .rposition(|step| step.state == "undoing" && step.action.starts_with("saga "));
@@ -178,11 +178,12 @@ impl<'a> DrainMonitor<'a> {
             |from_ms: u64, duration| from_ms.saturating_add(millis(duration)) < self.deadline_ms;
         let (verb, rest) = step.action.split_once(' ').unwrap_or_default();
         match verb {
-            // A nested saga is listed separately.
+            // A nested saga has its own entry in the list, and is checked there.
             "saga" => false,
             _ if step.state != "running" => true,
             "approval:" | "wait" => false,
-            // The saga becomes stuck at its deadline.
+            // Even if the expected event never arrives, the saga becomes stuck at its own deadline,
+            // which is a finding.
             "expect" => {
                 let spec = self.app.sagas.get(&saga.saga);
                 spec.is_some_and(|spec| ends_before_deadline(saga.started_ms, spec.deadline))
@@ -211,7 +212,8 @@ impl<'a> DrainMonitor<'a> {
         let keeps_failing =
             entry.dead == 0 && failure.is_some_and(|failure| failure.attempt >= ATTEMPTS_MAX);
         let is_stalled = keeps_failing || !entry.held.is_empty();
-        // A pull subscription may have no consumer.
+        // A pull subscription (no `to`) may have no consumer, so wait for it only while events are
+        // in flight.
         status.is_busy |=
             !is_stalled && entry.lag > 0 && (entry.to.is_some() || !entry.in_flight.is_empty());
         let Some(DeliveryFailure { position, reason, attempt, .. }) = failure else {

@@ -20,7 +20,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 pub struct ExitMonitor {
     /// The service and exit cause of each failed instance, by id.
     failed_instances: RefCell<BTreeMap<String, (String, String)>>,
-    /// Instances that have been ready. An earlier failure is ignored: it may be due to a killed
+    /// Instances that have been ready. A failure before that is ignored: it may be due to a killed
     /// dependency, and the instance is restarted.
     ready_instances: RefCell<BTreeSet<String>>,
 }

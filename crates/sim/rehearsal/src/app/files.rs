@@ -1,7 +1,7 @@
 //! Detects changes to the user's files in the directories that services run in.
 //!
-//! Listing open files misses a program that opens, writes and closes a file. Sizes and modification
-//! times reveal such a write afterwards, but not the writer.
+//! The `writes` module lists open files, which misses a program that opens, writes and closes a
+//! file. Sizes and modification times reveal such a write afterwards, but not the writer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -16,9 +16,10 @@ use synod_sys::process::written_files;
 
 use super::writes::SYSTEM_DIRS;
 
-/// Directories of regenerable tool data, by name and by marker file.
+/// Directories of regenerable tool data, which are not scanned.
 const TOOL_DIRS: [&str; 9] =
     [".cache", ".git", ".gradle", ".hg", ".idea", ".jj", ".next", "__pycache__", "node_modules"];
+/// Files that mark their directory as tool data.
 const TOOL_DIR_MARKERS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 /// The breadth-first scan stops after this many directory entries.
 const ENTRIES_MAX: usize = 100_000;

@@ -218,7 +218,7 @@ pub async fn upstreams(
     }
     let gateway = SocketAddr::from(([127, 0, 0, 1], health.info.gateway_port));
     for route in app.routes.values() {
-        // Any name matches a wildcard host.
+        // A wildcard host matches any name, so substitute an arbitrary one.
         let host = format!("{}:{}", route.host.replace('*', "rehearsal"), health.info.gateway_port);
         let upstream = EdgeUpstream { address: gateway, host: Some(host) };
         upstreams.insert(CallTarget::Route(route.name.clone()).key(), upstream);

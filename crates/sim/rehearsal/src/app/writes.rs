@@ -12,7 +12,8 @@ use synod_sys::process::{descendants, written_files};
 /// Pseudo file systems, which hold no app data.
 pub(super) const SYSTEM_DIRS: [&str; 3] = ["/dev", "/proc", "/sys"];
 
-/// Fails if a service has a file outside `stage` open for writing, unless the file is `allowed`.
+/// Fails if a service has a file outside `rehearsal_dir` open for writing, unless `--allow` covers
+/// the file.
 pub async fn ensure_no_outside_writes(
     client: &AdminClient,
     app: &str,

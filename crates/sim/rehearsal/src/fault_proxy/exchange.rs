@@ -34,10 +34,11 @@ const BODY_LEN_MAX: u64 = 1 << 20;
 /// Duration of a delay fault; shorter than typical client timeouts.
 const DELAY: Duration = Duration::from_millis(700);
 
-/// Timeout for a response that the caller may never receive.
+/// Timeout for reading a whole response during a fault that withholds or repeats it.
 const BUFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time that the load waits for a service without a ready instance.
+/// Time for which calls from the load generator and from Synod are retried while the callee has no
+/// ready instance.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -70,7 +71,8 @@ struct BufferedCall {
     body: Bytes,
     upstream: EdgeUpstream,
     index: usize,
-    /// The hash that retries share; set for unsafe methods with an idempotency key.
+    /// The hash that a request shares with its retries. Set only for state-changing HTTP methods
+    /// with an idempotency key.
     identity: Option<u64>,
 }
 
@@ -90,7 +92,8 @@ impl<'a> CallExchange<'a> {
     ) -> Result<Response<ExchangeBody>, NoResponseError> {
         let mut request = request;
         if request.headers().get(UPGRADE).is_some_and(|to| to == "h2c") {
-            // The h2c upgrade is optional, and some clients offer it on every call.
+            // Decline the optional h2c upgrade. Some clients offer it on every call, and upgrade
+            // requests get no faults.
             request.headers_mut().remove(UPGRADE);
         }
         let upstream = self.proxy.upstream(&self.edge.target).await.ok_or(NoResponseError)?;
@@ -115,7 +118,7 @@ impl<'a> CallExchange<'a> {
         head: &mut Parts,
         body: &Bytes,
     ) -> Option<(usize, Option<u64>, Option<CallFault>)> {
-        // A redelivered event keeps its id.
+        // An event's CloudEvents id acts as its idempotency key, because a redelivery keeps it.
         let key = head.headers.get("idempotency-key").or_else(|| head.headers.get("ce-id"));
         let key = key.map(|key| String::from_utf8_lossy(key.as_bytes()));
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
@@ -195,7 +198,7 @@ impl<'a> CallExchange<'a> {
             Some(CallFault::KillCaller) => kill(&self.edge.from).await,
             _ => {}
         }
-        // The load is not part of the app, so it still gets its response.
+        // The load generator is not under test, so it still gets its response.
         if self.edge.caller == CallerKind::Load {
             first.map(Into::into)
         } else {
