@@ -1,4 +1,4 @@
-//! Replays a real member's flight recording.
+//! Replays a flight recording: the recent inputs that a real member saved for debugging.
 //!
 //! A recording that reaches back to the member's start is run again through the same code and must
 //! produce the same outputs. A truncated recording only shows its inputs. Client requests are shown
@@ -18,6 +18,7 @@ use synod_world::message_label;
 
 /// The diagram column that all clients share.
 const CLIENTS_NODE: NodeId = 1_000;
+/// The diagram column of the recorded member.
 const MEMBER_NODE: NodeId = 1;
 
 /// The result of replaying a flight recording.

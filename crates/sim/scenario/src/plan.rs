@@ -48,7 +48,7 @@ pub struct Workload {
     pub rate: u64,
     pub(crate) keys: u32,
     pub(crate) timeout_us: u64,
-    /// Relative weight of puts. The next two fields weight the reads.
+    /// The three weights set the relative frequency of each kind of call.
     pub(crate) put_weight: u64,
     pub(crate) get_weight: u64,
     pub(crate) serializable_get_weight: u64,
@@ -171,6 +171,7 @@ fn read_scenario(table: ScenarioTable<'_>) -> Scenario {
     scenario
 }
 
+/// A table that may be absent, in which case every key has its default.
 struct OptionalTable<'s>(Option<ScenarioTable<'s>>);
 
 impl<'s> OptionalTable<'s> {

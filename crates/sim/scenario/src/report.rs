@@ -75,7 +75,8 @@ pub struct LeaderRow {
     pub after_fault_us: Option<u64>,
 }
 
-/// Serializable reads that missed writes acknowledged before they were made.
+/// Statistics on serializable reads. A read is stale if it misses a write that was acknowledged
+/// before the read started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Staleness {
