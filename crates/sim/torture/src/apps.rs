@@ -1,9 +1,10 @@
 //! `cargo xtask torture --apps`: runs ordinary `synod` commands in random interleavings.
 //!
 //! A seed generates [steps](step): commands in three terminals and two projects, edits, and faults.
-//! Every service is the same test [program], which journals its lifecycle. A [round] executes the
-//! steps, and five [rules] check its [history]. Rounds mostly wait, so several run concurrently,
-//! each in its own process and sandbox.
+//! Every service is the same test [program], which appends its start, signals and exit to a journal
+//! file. A [round] executes one seed's steps, and its [history] is then checked against five
+//! invariants, the [rules]. Rounds mostly wait, so several run concurrently, each in its own
+//! process and sandbox.
 
 mod driver;
 mod generator;

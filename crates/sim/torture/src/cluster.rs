@@ -42,7 +42,7 @@ pub(crate) struct ClusterEnv {
     pub(crate) dir: PathBuf,
     pub(crate) network: MemberNetwork,
     pub(crate) clocks: Option<WallClocks>,
-    /// The last member's disk.
+    /// A small disk that holds the last member's data, for disk faults.
     pub(crate) disk: Option<SmallDisk>,
 }
 

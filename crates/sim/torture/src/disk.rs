@@ -116,6 +116,7 @@ fn mount_tmpfs(mount_point: &Path) -> anyhow::Result<()> {
     run("mount", args.into_iter().chain([mount_point]))
 }
 
+/// Creates a filler file that leaves only `free_bytes` available on the file system of `dir`.
 fn allocate_ballast(dir: &Path, free_bytes: u64) -> anyhow::Result<()> {
     let file = File::create(ballast_path(dir))?;
     loop {

@@ -8,7 +8,7 @@ use serde::Serialize;
 /// comparable.
 pub(crate) type Micros = u64;
 
-/// A unique number that identifies the write behind a value.
+/// A write's unique number. It is stored as the value, so that every read shows which write it saw.
 pub(crate) type Serial = u64;
 
 /// The serial of values that members write themselves, such as etcd lock keys.
@@ -27,7 +27,7 @@ impl RunClock {
     }
 }
 
-/// A version of a key, as reads and watches show it.
+/// A version of a key, as reads and watches return it. `created` and `modified` are revisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct KeyVersion {
     pub(crate) key: String,
@@ -83,7 +83,7 @@ pub(crate) enum KvOutcome {
     /// The call may have been applied, or may still be.
     Unknown(String),
     /// The result of a write. `is_applied` is false if the condition failed or there was nothing to
-    /// delete.
+    /// delete. After a failed swap, `found` holds the key's current version.
     Written {
         revision: Option<u64>,
         #[serde(rename = "is_done")]
@@ -132,7 +132,8 @@ pub(crate) struct WatchRecord {
     pub(crate) client: String,
     /// A half-open key range.
     pub(crate) range: (String, String),
-    /// The first revision that the watcher must see.
+    /// The first revision that the watcher must see. Zero starts at the current revision, and is
+    /// replaced once that is known.
     pub(crate) from: u64,
     pub(crate) events: Vec<KeyVersion>,
     /// The arrival time and last revision of each batch.

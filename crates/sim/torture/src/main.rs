@@ -2,9 +2,9 @@
 //!
 //! The simulator runs the core crates through millions of faults, but it replaces the kernel, the
 //! disk, the sockets and the fronts. Here members run as in production, each in its own network
-//! namespace. A nemesis kills, pauses, partitions, replaces and restarts them, delays their packets
-//! and fills their disks, while clients of both protocols keep working. Then [`check`] verifies
-//! every response.
+//! namespace. A fault injector (the nemesis) kills, pauses, partitions, replaces and restarts them,
+//! delays their packets and fills their disks, while clients of both protocols keep working. Then
+//! [`check`] verifies every response.
 //!
 //! The seed determines the faults and the client calls, but not their interleaving. A seed
 //! therefore does not reproduce a run exactly; the history file is the evidence of a failure.
@@ -144,7 +144,8 @@ fn create_env(
     Ok(ClusterEnv { synod, consensus, member_count, dir: dir.to_owned(), network, clocks, disk })
 }
 
-/// Copies the small disk's contents, which would otherwise vanish with the sandbox.
+/// Copies the contents of the small file system used for disk-full faults, which would otherwise
+/// vanish with the sandbox.
 fn save_small_disk(dir: &Path) -> anyhow::Result<()> {
     let small = dir.join("small");
     if small.exists() {

@@ -8,7 +8,8 @@ use crate::client::watcher::read_history;
 use crate::cluster::ProcessCluster;
 use crate::committed_log::CommittedLog;
 
-/// Attempts to sample all digests at the same applied index.
+/// The maximum number of tries to catch all members at the same applied index, so that their
+/// digests are comparable.
 const DIGEST_ATTEMPTS: usize = 100;
 
 /// Compares the members over revisions `first..=last`. Returns the first member's events and any
@@ -47,8 +48,8 @@ pub(crate) async fn compare(
         violations.push(format!("the members' hashes at revision {last} differ: {hashes:?}"));
     }
     match cluster.pbft() {
-        // All members are honest, and a restarted one must remember its votes, so any evidence is a
-        // bug.
+        // Evidence is a pair of conflicting votes by one member. No member is Byzantine here, and a
+        // restarted one must remember its votes, so any evidence is a bug.
         Some(pbft) => {
             let evidence = pbft.poll_members().await.evidence;
             violations

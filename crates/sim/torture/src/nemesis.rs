@@ -40,7 +40,7 @@ impl Nemesis {
         Self { faults, remaining: Vec::new(), rng, upgrade, counts: BTreeMap::new() }
     }
 
-    /// Injects faults until `until`, with random gaps that may be too short for a full recovery.
+    /// Injects faults until `deadline`, with random gaps that may be too short for a full recovery.
     pub(crate) async fn run(
         &mut self,
         cluster: &mut ProcessCluster,

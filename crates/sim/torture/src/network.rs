@@ -95,7 +95,7 @@ impl MemberNetwork {
             let netns = namespace(index);
             ip(&format!("-n {netns} neigh flush dev wire nud permanent"))?;
             ip(&format!("link set {netns} up"))?;
-            // There may be nothing to remove.
+            // This fails if the member has no delay, which is fine.
             let _ = tc(index, "del", "");
         }
         Ok(())

@@ -87,7 +87,8 @@ impl StepDriver {
             AppStep::Kill(victim) => {
                 self.inject_signal(step, &self.victim_pids(victim), Signal::KILL)
             }
-            // One pause at a time, so that no effect comes later than the rules allow.
+            // Pause one process at a time: overlapping pauses could add up to more than the rules'
+            // time limits.
             AppStep::Pause(victim) => {
                 self.wait(SHIM_PAUSE_MS, |driver| driver.paused.is_empty())?;
                 let pids = self.victim_pids(victim);
@@ -137,6 +138,8 @@ impl StepDriver {
         command
     }
 
+    /// Waits until no process is paused and every command has exited. A foreground command only has
+    /// to become ready, or time out doing so.
     fn settle(&mut self) -> anyhow::Result<()> {
         let has_settled = |command: &CommandRecord| {
             let has_waited =

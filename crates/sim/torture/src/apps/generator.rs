@@ -129,6 +129,8 @@ impl StepGenerator {
         }
     }
 
+    /// Appends one of `kinds`, in a different terminal than the last command so that the two can
+    /// overlap.
     fn push_command(&mut self, project: ProjectId, kinds: &[CliCommand]) {
         let others: Vec<usize> =
             TERMINALS.into_iter().filter(|&other| other != self.terminal).collect();

@@ -1,4 +1,5 @@
-//! The record of a round, which is the only input of the rules.
+//! The history of one test round: its commands, processes, edits and faults. The checks in `rules`
+//! read nothing else.
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -21,7 +22,8 @@ pub(super) fn now() -> Millis {
 pub(super) struct AppHistory {
     pub(super) commands: Vec<CommandRecord>,
     pub(super) processes: Vec<ProcessRecord>,
-    /// The edits, and the faults that had a running target.
+    /// The source edits and injected faults, with their times. A fault whose target was not running
+    /// is omitted.
     pub(super) steps: Vec<(Millis, AppStep)>,
 }
 

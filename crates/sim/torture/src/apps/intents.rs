@@ -16,12 +16,12 @@ pub(super) enum IntentGoal {
     Restart(AppComponent),
     Stop(AppComponent),
     Up,
-    /// Up for as long as a test runs.
+    /// The app must be up while `synod test` runs.
     UpForTest,
 }
 
-/// A change that a command requested. It takes effect between `from` and `until`, or possibly never
-/// unless `is_certain`.
+/// A change that a command requested. If `is_certain`, it takes effect between `from` and `until`;
+/// otherwise it may also never take effect.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CommandIntent {
     pub(super) command_index: usize,
@@ -31,6 +31,7 @@ pub(super) struct CommandIntent {
     pub(super) is_certain: bool,
 }
 
+/// The intents of all commands on one project.
 pub(super) struct ProjectIntents<'a> {
     pub(super) history: &'a AppHistory,
     pub(super) project: ProjectId,
@@ -154,6 +155,10 @@ pub(super) fn loses_daemon(history: &AppHistory, command: &CommandRecord) -> boo
             .any(|restart| restart.started <= command.ended && restart.ended >= command.started)
 }
 
+/// Returns the intents of one command.
+///
+/// Exit code 3 (not found) means that it had no effect. After an interrupt or exit code 5
+/// (unreachable or timed out), the daemon may still apply the change.
 fn command_intents(
     history: &AppHistory,
     index: usize,
@@ -220,7 +225,8 @@ fn command_intents(
 }
 
 /// Returns whether the command was interrupted while building or waiting for another build, in
-/// which case it has no effect.
+/// which case it has no effect. The last third of a build does not count, because the build may
+/// finish before the interrupt is handled.
 fn interrupted_during_build(history: &AppHistory, index: usize, command: &CommandRecord) -> bool {
     let Some(at) = command.stop_requests().next() else { return false };
     history.processes_of(command.project, AppComponent::Build).any(|build| {

@@ -27,7 +27,8 @@ pub(super) fn signal_group(pid: u32, signal: Signal) {
     let _ = Pid::from_raw(pid as i32).map(|pid| kill_process_group(pid, signal));
 }
 
-/// Kills all other processes. Stops them first, so that none observes another's exit.
+/// Kills all other processes; this one is PID 1. Suspends them first, so that none observes
+/// another's exit.
 pub(super) fn kill_all() {
     loop {
         let others: Vec<u32> =

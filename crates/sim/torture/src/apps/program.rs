@@ -19,8 +19,8 @@ use super::step::{AppComponent, ProjectId};
 /// The first argument that makes this binary run as the test program.
 pub(crate) const SUBCOMMAND: &str = "play";
 
-/// Environment variable with the journal's path. If `run` named the file, each change to it would
-/// replace the service.
+/// Environment variable with the journal's path. The path is not an argument, because Synod
+/// replaces a service whenever a file named in its `run` command changes.
 pub(super) const JOURNAL_ENV: &str = "TORTURE_JOURNAL";
 
 /// Environment variable with the index of the command that started a build or check.
@@ -32,7 +32,8 @@ const CHECK_MS: Millis = 2000;
 /// Delay between SIGTERM and exit.
 const SHUTDOWN_MS: Millis = 700;
 
-/// The check's exit code, which no Synod command uses.
+/// The exit code of the command that `synod test` runs. No Synod command uses it, so it shows that
+/// the code was passed on.
 pub(super) const CHECK_EXIT_CODE: u8 = 42;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -57,7 +58,7 @@ pub(super) struct ProcessStart {
     pub(super) component: AppComponent,
     pub(super) version: ComponentVersion,
     pub(super) command: Option<usize>,
-    /// Whether another process held this one's directory or port.
+    /// Whether another process held this one's data directory or port when it started.
     pub(super) is_second_owner: bool,
 }
 

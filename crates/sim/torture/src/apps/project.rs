@@ -22,8 +22,8 @@ pub(super) struct ComponentVersion {
     pub(super) is_broken: bool,
 }
 
-/// Atomically writes the files that changed, as an editor would. The first release does not support
-/// the `data` key.
+/// Atomically writes the files that changed, as an editor would. `supports_data_key` is false when
+/// testing Synod's first release, which has no `data` manifest key.
 pub(super) fn save(
     dir: &Path,
     project: ProjectId,

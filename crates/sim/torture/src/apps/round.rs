@@ -1,4 +1,5 @@
-//! Runs one list of steps in a sandbox, followed by fixed closing steps.
+//! Runs one list of steps in a sandbox, then checks that both apps can still be started and
+//! stopped.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +19,8 @@ pub(super) fn run(
 ) -> anyhow::Result<Vec<RuleViolation>> {
     let mut driver = StepDriver::new(synod, dir)?;
     let mut violations = execute_and_check(&mut driver, steps)?;
-    // After any history, a fixed app must start and stop.
+    // Whatever happened before, both apps must start and stop once their broken components are
+    // repaired.
     let mut fixes = Vec::new();
     for (project, component) in ProjectId::ALL
         .into_iter()
@@ -36,13 +38,15 @@ pub(super) fn run(
     }
     fs::write(dir.join("timeline.txt"), driver.history.timeline())?;
     if !violations.is_empty() {
-        // Leaving the sandbox kills the processes, but would leak their cgroups.
+        // Take the apps down: leaving the sandbox kills their processes, but would leak their
+        // cgroups.
         driver.execute(AppStep::Reboot)?;
         driver.execute(AppStep::Run(1, ProjectId::Alpha, CliCommand::Down))?;
         driver.execute(AppStep::Run(1, ProjectId::Beta, CliCommand::Down))?;
         driver.execute(AppStep::Settle)?;
     }
-    // A daemon that is still exiting would write to the directory while it is being removed.
+    // Kill all processes, or a daemon that is still exiting could write to the directory while it
+    // is being removed.
     driver.execute(AppStep::Reboot)?;
     violations.sort();
     violations.dedup();

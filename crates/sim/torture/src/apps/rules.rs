@@ -1,4 +1,5 @@
-//! The five rules. They read only the history and never query Synod.
+//! Checks a round against five rules: exclusive ownership, intended signals, availability, command
+//! results and convergence. The checks read only the history and never query Synod.
 
 mod commands;
 pub(super) mod convergence;

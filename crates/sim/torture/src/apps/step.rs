@@ -31,7 +31,7 @@ pub(super) enum AppStep {
     /// Runs a command in a terminal once the previous one has exited. A foreground `up` gets Ctrl-C
     /// first.
     Run(usize, ProjectId, CliCommand),
-    /// Milliseconds.
+    /// Sleeps for this many milliseconds.
     Wait(u64),
 }
 
@@ -47,13 +47,13 @@ pub(super) enum AppComponent {
     /// A service that has a build step and is replaced without downtime.
     Api,
     Build,
-    /// The command of `synod test`.
+    /// The test command that `synod test` runs.
     Check,
     /// A service that owns a directory.
     Db,
-    /// A task.
+    /// A task that must finish before `Web` starts.
     Migrate,
-    /// A service that runs under a shell, has a fixed port and needs the task.
+    /// A service that runs under a shell, has a fixed port and depends on `Migrate`.
     Web,
 }
 

@@ -3,7 +3,7 @@
 use crate::committed_log::CommittedLog;
 use crate::history::{ClientHistory, LeaseRecord, Micros};
 
-/// Timers have millisecond resolution.
+/// Allowed early expiry, because timers have only millisecond resolution.
 const TOLERANCE: Micros = 5_000;
 
 /// Checks every lease whose key was deleted.

@@ -16,7 +16,8 @@ pub(crate) fn check(held: &[LockRecord], log: &CommittedLog) -> Vec<String> {
 }
 
 fn check_exclusion(mut held: Vec<&LockRecord>) -> Option<String> {
-    // Skip holders that got the response only after their lease may have expired.
+    // Skip clients whose lease may have expired before their lock call returned. They could never
+    // assume that they held the lock.
     held.retain(|held| held.from < held.until);
     held.sort_unstable_by_key(|held| held.from);
     let pair = held

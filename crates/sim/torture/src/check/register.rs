@@ -7,8 +7,8 @@ use synod_record::OpId;
 
 use crate::history::{KeyVersion, KvCall, KvOutcome, OpRecord};
 
-/// Search budget per key, in configurations. Keys that exceed it are still covered by
-/// [`order`](super::order).
+/// The number of states that the checker may visit per key. Keys that exceed it are still covered
+/// by [`order`](super::order).
 const SEARCH_STATES_MAX: u64 = 200_000;
 
 pub(crate) fn check(ops: &[OpRecord]) -> Vec<String> {

@@ -1,4 +1,5 @@
-//! Lease and lock calls in both protocols. `None` means anything but a definite success.
+//! Lease and lock calls over the etcd and native protocols. A call returns `None` if it failed or
+//! its outcome is unknown.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use synod_store::{CompareOp, DeleteRange, KeyCheck, KeyRange, LeaseId, Op, Put, 
 use crate::client::{LoadClient, encode_value, etcd};
 use crate::history::{KvCall, KvOutcome, Serial};
 
-/// Short, because a later renewal would be useless.
+/// No longer than the shortest lease TTL, because a slower renewal would be useless.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl LoadClient {

@@ -25,7 +25,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(crate) struct RoundContext {
     pub(crate) clock: RunClock,
-    /// Part of every key's prefix, so that late calls from the previous round cannot interfere.
+    /// The round's number. It is part of every key, so that late calls from the previous round
+    /// cannot interfere.
     pub(crate) number: usize,
     next_serial: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
@@ -92,8 +93,8 @@ pub(crate) struct LoadGenerator {
 }
 
 impl LoadGenerator {
-    /// Starts the clients. `members` holds each member's etcd and native address; `first` is the
-    /// round's first revision.
+    /// Starts the clients. `members` holds each member's etcd and native address. Watchers start at
+    /// `first_revision`.
     pub(crate) fn start(
         members: &[(String, String)],
         pbft: Option<PbftClients>,
@@ -235,6 +236,8 @@ impl LoadGenerator {
         Ok((history, last_revision))
     }
 
+    /// Writes a key that is in every watcher's range, and returns its revision, which marks the end
+    /// of the round.
     async fn write_end_marker(&self, history: &mut ClientHistory) -> anyhow::Result<u64> {
         let mut client = self.client(Some(0)).await;
         for _ in 0..20 {

@@ -46,8 +46,8 @@ impl PbftClients {
         Self { options, clients: Rc::default() }
     }
 
-    /// Reports members that a client caught lying. All members are honest here, so each report is a
-    /// bug.
+    /// Reports members whose signed result differed from the others'. No member is Byzantine in
+    /// this test, so each report is a bug.
     pub(crate) fn faulty_member_violations(&self) -> Vec<String> {
         let faulty_members: BTreeSet<_> =
             self.clients.borrow().iter().flat_map(PbftClient::faulty_members).collect();

@@ -1,7 +1,7 @@
-//! Makes a sync fail by filling the pool below the disk.
+//! Makes a member's fsync fail by filling the tmpfs that backs its sparse disk image.
 //!
 //! The kernel keeps the unwritten pages in its cache and marks them clean, so the restarted member
-//! reads them back. A simulated reboot then drops them.
+//! reads them back as if they were durable. A simulated reboot then drops them.
 
 use super::FaultContext;
 use crate::bulk;

@@ -9,7 +9,8 @@ use crate::network::RAFT_MEMBERS;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
-    // A membership change is rejected if it would lose the quorum.
+    // Wait for all members first, because a membership change is rejected if it would lose the
+    // quorum.
     ctx.cluster.wait_until_healthy().await?;
     let victim = ctx.pick_victim().await;
     match ctx.rng.below(2) {

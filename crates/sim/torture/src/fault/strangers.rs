@@ -41,7 +41,8 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     copy_dir(&ctx.cluster.data_dir(other), &saved_dir)?;
     ctx.log(&format!("{name} comes back with a copy of {}'s directory", ctx.member_name(other)));
     let output = ctx.cluster.spawn_extra(index, &name, &saved_dir, &[])?.wait_for_exit().await?;
-    // A copy of a log that is being written may have a gap.
+    // The process is normally rejected as a duplicate. Its log was copied during writes, so it may
+    // instead have a gap and fail to open.
     let is_expected = output.contains("runs already") || output.contains("can't be opened");
     ensure!(
         is_expected,
@@ -51,7 +52,8 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     ctx.cluster.wait_until_healthy().await.map(drop)
 }
 
-/// Changes every incarnation in the file's text except that of `own_id`.
+/// Changes the recorded incarnation (data directory identity) of every member except `own_id`, so
+/// that their disks appear to have been replaced.
 fn forge_incarnations(incarnations: &str, own_id: &str) -> anyhow::Result<String> {
     let edit = |line: &str| {
         let (id, incarnation) =
@@ -73,7 +75,7 @@ fn copy_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
             copy_dir(&entry.path(), &target)?;
         } else if kind.is_file()
             && let Err(error) = fs::copy(entry.path(), &target)
-            // A member removes its old files while it runs.
+            // Ignore missing files, because a running member deletes its old ones.
             && error.kind() != std::io::ErrorKind::NotFound
         {
             return Err(error).with_context(|| target.display().to_string());

@@ -39,8 +39,11 @@ fn is_late(command: &CommandRecord, now: Millis) -> bool {
     command.ended.min(now) > timeout_start + COMMAND_TIMEOUT_MS
 }
 
-/// Returns the exit codes that docs/reference/cli.md allows: the normal ones, plus those for each fault or
-/// concurrent command.
+/// Returns the exit codes that docs/reference/cli.md allows: the normal ones, plus those for each
+/// fault or concurrent command.
+///
+/// 1 is failure, 3 not found, 4 conflict, 5 unreachable or timed out, and 130 interrupted. `None`
+/// means killed by a signal.
 fn allowed_codes(
     intents: &ProjectIntents<'_>,
     index: usize,
@@ -99,7 +102,8 @@ fn postcondition_holds(
                 .processes_of(project, component)
                 .any(|process| process.ran_during(command.ended, command.ended))
     };
-    // Synod may not have noticed an instance that just failed.
+    // Also accept an instance that failed shortly before the command, since Synod may not have
+    // noticed yet.
     let is_running = |component, started_after| {
         let oldest_version = intents.oldest_version(component, command.ended, command.ended);
         has_concurrent(&|goal| goal == IntentGoal::Stop(component))

@@ -53,6 +53,8 @@ pub(super) fn check_availability(intents: &ProjectIntents<'_>) -> Vec<RuleViolat
         .collect()
 }
 
+/// Returns whether `intent` justifies stopping the ready instance at time `at`. In an update, `Api`
+/// must wait for its replacement to run, and `Web` for the migration to finish.
 fn is_stop_justified(
     intents: &ProjectIntents<'_>,
     process: &ProcessRecord,
