@@ -1,8 +1,8 @@
-//! Simulates a PBFT cluster with Byzantine members, called *liars*.
+//! Simulates a PBFT cluster with Byzantine members.
 //!
-//! Every member runs the production [`Pbft`](synod_pbft::Pbft). A liar's outgoing messages are
-//! altered, and extra ones are injected. The oracles check only honest members. Clocks, network,
-//! scripts and traces are shared with the Raft simulator.
+//! Every member runs the production [`Pbft`](synod_pbft::Pbft). A Byzantine member's outgoing
+//! messages are altered, and extra ones are injected. The oracles check only honest members.
+//! Clocks, network, scripts and traces are shared with the Raft simulator.
 //!
 //! | part | files |
 //! |---|---|

@@ -119,6 +119,8 @@ impl<G: SimNode> World<'_, G> {
         self.member(member_number).deferred_messages = still_deferred;
     }
 
+    /// Hands a member's message to the network, falsified if the member is equivocating to the
+    /// receiver.
     pub(crate) fn release_message(
         &mut self,
         member_number: u32,

@@ -1,8 +1,8 @@
 //! A simulated disk drive with latency and failures.
 //!
 //! A job's operations run in order, and only syncs take time. A crash can therefore leave
-//! operations durable, unsynced or not started. The two lanes advance independently, like two
-//! threads with separate files.
+//! operations durable, unsynced or not started. The two job queues (lanes), for the log and for
+//! snapshots, advance independently, like two threads with separate files.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(crate) struct SimDrive {
     log: LaneQueue,
     snapshot: LaneQueue,
     pending_reads: VecDeque<PendingDiskRead>,
-    /// The number of syncs started, across restarts. Keys each sync's RNG.
+    /// The number of syncs started, across restarts. It seeds each sync's latency.
     syncs: u64,
     /// No sync completes before this time.
     stuck_until: Time,
@@ -110,8 +110,9 @@ impl SimDrive {
         let mut queue = std::mem::take(self.lane(lane));
         let progress = self.run_job(ctx, &mut queue);
         if matches!(progress, LaneProgress::Failed { .. }) {
-            // Drop the rest of the job, and on the log lane all queued jobs. A member that halts
-            // submits nothing more. Later jobs of a member that does not halt run normally.
+            // Drop the rest of the failed job. A log failure halts the member, so that lane's
+            // queued jobs are dropped too. The member survives a snapshot failure, so that lane
+            // keeps them.
             let mut jobs = std::mem::take(&mut queue.jobs);
             jobs.pop_front();
             queue = LaneQueue::default();
@@ -318,7 +319,7 @@ impl SimDrive {
         self.stuck_until = self.stuck_until.max(until);
     }
 
-    /// Makes the disk full until `until`, except for the first `spared` operations.
+    /// Makes the disk full until `until`, except for the first `allowed_ops` operations.
     pub(crate) fn fill(&mut self, until: Time, allowed_ops: u32) {
         self.full_until = self.full_until.max(until);
         self.allowed_ops = allowed_ops;

@@ -43,8 +43,8 @@ pub(crate) struct SimMember<G: SimNode> {
     pub(crate) last_status: SimNodeStatus,
     /// The membership when the member last stopped.
     pub(crate) last_membership: Option<Membership>,
-    /// Set while its disk is damaged. It has recovered once it has applied this entry and misses
-    /// none.
+    /// Set while the member's disk is damaged. The member has recovered once it has applied this
+    /// entry and has no lost entries.
     pub(crate) damaged_until: Option<LogIndex>,
     /// A snapshot that was corrupted while the member was running.
     pub(crate) corrupt_snapshot: Option<FileName>,

@@ -1,8 +1,8 @@
 //! The simulated network, which delays, drops and duplicates messages.
 //!
 //! Each direction of a link numbers its messages. A message's delivery derives from its sender,
-//! receiver and number, unless the script fixes it or the link is cut or clogged. Delays are whole
-//! microseconds, so that a script can reproduce them exactly.
+//! receiver and number, unless the script specifies it or the link is cut or clogged (holding
+//! messages back). Delays are whole microseconds, so that a script can reproduce them exactly.
 
 use std::collections::BTreeMap;
 
@@ -28,12 +28,13 @@ pub(crate) struct SimNetwork {
     rngs: KeyedRngs,
     params: NetworkParams,
     message_faults: BTreeMap<MessageKey, MessageFault>,
-    /// A `width` by `width` matrix with one row per sender.
+    /// A `node_count` by `node_count` matrix with one row per sender.
     links: Vec<SimLink>,
     member_count: usize,
     node_count: usize,
     partitions: Vec<Partition>,
-    /// Whether any link is permanently cut. Liveness mode does this outside the core quorum.
+    /// Whether any link is permanently cut. Liveness mode does this to members outside the quorum
+    /// that it heals.
     has_severed_links: bool,
 }
 
@@ -70,7 +71,7 @@ pub(crate) struct DeliveryPlan {
 pub(crate) struct Arrivals {
     inline: [u64; 3],
     len: usize,
-    /// Overflow storage. Only handwritten scripts have more than three arrivals.
+    /// Only handwritten scripts have more than three arrivals.
     overflow: Vec<u64>,
 }
 
@@ -172,8 +173,8 @@ impl SimNetwork {
         delivery
     }
 
-    /// Returns an RNG for damaging the message if it is selected. Only snapshot chunks are
-    /// affected.
+    /// Decides whether to damage this message, should it be a snapshot chunk. If so, returns the
+    /// RNG that chooses the damage.
     pub(crate) fn chunk_damage_rng(&self, message: MessageKey) -> Option<Xoshiro256> {
         let ppm = self.params.chunk_damage_ppm;
         if ppm == 0 {

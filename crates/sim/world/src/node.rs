@@ -75,7 +75,8 @@ pub(crate) trait SimNode: Sized {
     /// Returns the newest applied revision.
     fn revision(&self) -> Revision;
 
-    /// Returns the state of the member and its disk, if the protocol has a final scan.
+    /// Returns the state of the member and its disk, or `None` if the protocol has no end-of-run
+    /// checks.
     fn end_state(&self, drive: &SimDrive) -> Option<MemberEndState>;
 
     /// Restores a new cluster from this disk and returns its record files.
@@ -96,7 +97,7 @@ pub(crate) trait SimNode: Sized {
         None
     }
 
-    /// Marks an entry as committed according to the member's saved peer progress.
+    /// Restores a commit position that the member saved, outside its log, before a restart.
     fn restore_commit(&mut self, _committed: LogPosition) {}
 
     /// Notifies the observer of an outgoing message.

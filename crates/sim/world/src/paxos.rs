@@ -217,7 +217,8 @@ impl SimNode for PaxosSimNode {
     }
 }
 
-/// Returns the operations that atomically replace the acceptor's state file.
+/// Returns the operations that atomically replace the acceptor's state file. It borrows the name of
+/// the store's format file, because the model disk has a fixed set of file names.
 fn persist_ops(acceptor: &AcceptorState) -> Vec<DiskOp> {
     let (from, to) = (FileName::FormatDraft, FileName::Format);
     vec![

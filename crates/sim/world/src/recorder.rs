@@ -1,4 +1,4 @@
-//! Records a run: always its hash, and its trace on request.
+//! Records a run: always a hash of its events, which checks determinism, and its trace on request.
 
 use synod_base::Time;
 use synod_record::{EventId, NodeId, ScriptedMessageFault, Trace, TraceEvent, TraceEventKind};

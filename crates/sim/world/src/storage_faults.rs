@@ -1,12 +1,13 @@
-//! Chooses stored bytes to damage (a storage fault atlas).
+//! Injects disk corruption, restricted to damage that the cluster must be able to repair. Each
+//! injector returns whether it damaged anything.
 //!
 //! A cluster can repair only a minority's loss, and only if the affected member can detect it.
 //! Arbitrary damage is therefore limited to a minority of the voters
-//! ([`can_lose`](crate::world::World::can_lose_disk)). Beyond that, only log entries are damaged, and
-//! only while the leader's disk has an intact copy of each.
+//! ([`can_lose_disk`](crate::world::World::can_lose_disk)). Beyond that, only log entries are
+//! damaged, and only while the leader's disk has an intact copy of each.
 //!
 //! In both cases the log must prove that the bytes were durable. Each frame records the start of
-//! its batch, before which everything was synced, and the ring file records the end of the
+//! its batch, before which everything was synced, and a separate ring file records the end of the
 //! acknowledged data. Other bytes are left alone, because their corruption is indistinguishable
 //! from a torn write.
 
@@ -155,6 +156,8 @@ impl<G: SimNode> World<'_, G> {
         })
     }
 
+    /// Crashes the member and calls `corrupt` with the ranges that may be damaged. `corrupt`
+    /// returns whether it hit only log entries, or `None` if it changed nothing.
     fn crash_and_damage(
         &mut self,
         member_number: u32,
@@ -167,7 +170,8 @@ impl<G: SimNode> World<'_, G> {
         }
         let mut rng =
             self.ctx.rngs.rng(RngDomain::StorageFault, u64::from(member_number), site_seed);
-        // Stream records can only be repaired from peers.
+        // Stream records can only be repaired from peers, so target them only if the cluster can
+        // afford to lose this member.
         let prefers_records = site_seed.is_multiple_of(3) && self.can_lose_disk(member_number);
         let allows_any_site = self.members.len() == 1 || self.can_lose_disk(member_number);
         self.crash_for(member_number, CrashRetention::All, down_us, true);
@@ -186,8 +190,8 @@ impl<G: SimNode> World<'_, G> {
     }
 }
 
-/// Overwrites a frame with another of the same length, as a misdirected write would. Only the
-/// frame's binding to its location reveals this.
+/// Overwrites a frame with another of the same length, as a misdirected write would. This is
+/// detectable only because a frame's checksum depends on its location.
 fn misdirect_write(
     disk: &mut ModelDisk,
     sites: &[DamageSite],

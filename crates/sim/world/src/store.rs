@@ -1,4 +1,4 @@
-//! Runs the Raft store in the simulator: a [`Replica`] behind a minimal client front.
+//! Runs the Raft store in the simulator: a [`Replica`] with a minimal server for client requests.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ use calls::{KEYSPACE, decode_read, key_range};
 pub use labels::message_label;
 use wire::{SimRequest, SimRequestBody, SimResponse, SimResponseBody};
 
-/// A member with its front.
+/// A replica with its pending requests and open watches.
 #[derive(Debug)]
 pub(crate) struct StoreNode {
     replica: Replica,
@@ -321,8 +321,8 @@ impl SimNode for StoreNode {
     fn may_duplicate(packet: &Packet<Self>) -> bool {
         match packet {
             Packet::Message(_) => true,
-            // Clients rely on TCP: if a request sent once fails with an expired session, it had no
-            // effect.
+            // Requests are never duplicated, as over TCP. Clients rely on that: if a request sent
+            // once fails with an expired session, it had no effect.
             Packet::Request(_) => false,
             Packet::Response(response) => !matches!(response.body, SimResponseBody::Result(_)),
         }

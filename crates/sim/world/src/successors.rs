@@ -1,7 +1,8 @@
-//! Forces or restores new clusters from a member's data at any point of a run.
+//! Simulates disaster recovery: starts a new cluster (a successor) from one member's disk or
+//! backup, at any point of a run.
 //!
-//! A new cluster has a different id, so it exchanges no messages with the old one. It starts on its
-//! own disk and is checked by the oracles, while the old cluster keeps running.
+//! A successor has a different id, so it exchanges no messages with the old cluster. It starts on
+//! its own disk and is checked by the oracles, while the old cluster keeps running.
 
 use synod_record::{CrashRetention, Observation, Successor, TraceEventKind};
 
@@ -25,8 +26,8 @@ impl<G: SimNode> World<'_, G> {
         self.start_successor(number, || G::restore(&disk, script))
     }
 
-    /// Starts the new cluster if the member is running and undamaged. Otherwise the oracles do not
-    /// know its data.
+    /// Starts the new cluster and returns whether it did. Skips a member that is down or may be
+    /// damaged, because the oracles cannot predict its data.
     fn start_successor(
         &mut self,
         number: u32,

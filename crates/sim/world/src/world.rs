@@ -1,4 +1,7 @@
 //! The event loop of a Raft or Paxos run.
+//!
+//! A member is identified by its `number`, counted from 1. Its events carry a `generation`, so that
+//! events scheduled before a crash are ignored after it.
 
 mod convergence;
 mod copies;
@@ -54,7 +57,7 @@ pub(crate) struct World<'r, G: SimNode> {
     pub(crate) handshakes: SimHandshakes,
     pub(crate) peer_progress: SimProgressStores,
     pub(crate) members_max: usize,
-    /// The chosen value and the first member that reported it.
+    /// In a Paxos run, the chosen value and the first member that reported it.
     decided: Option<(u64, u32)>,
     effects: Vec<NodeEffect<G>>,
     /// The member whose code is executing, to which a panic is attributed.
@@ -445,7 +448,8 @@ impl<'r, G: SimNode> World<'r, G> {
         }
     }
 
-    /// Stops a member. It loses its in-memory state, and unsynced writes according to `keep`.
+    /// Stops a member. It loses its in-memory state, and `retention` decides which unsynced writes
+    /// survive.
     pub(crate) fn crash(&mut self, number: u32, retention: CrashRetention, is_damaged: bool) {
         let mut rng = self.ctx.rngs.rng(
             RngDomain::Crash,
@@ -470,7 +474,7 @@ impl<'r, G: SimNode> World<'r, G> {
         self.ctx.observe(&Observation::Crashed { member: id, is_damaged });
     }
 
-    /// Schedules the member's start after `us` microseconds.
+    /// Schedules the member's start after a delay.
     pub(crate) fn open_after(&mut self, number: u32, micros: u64) {
         let generation = self.member(number).generation;
         self.ctx.schedule_after_us(micros, SimEvent::Open { member: number, generation });
@@ -643,7 +647,7 @@ fn sender<G: SimNode>(input: &NodeInput<G>) -> Option<MemberId> {
     }
 }
 
-/// Returns the time `us` microseconds after the start of the run.
+/// Converts microseconds since the start of the run to a `Time`.
 pub(crate) fn time_from_us(micros: u64) -> Time {
     Time::ZERO + Duration::from_micros(micros)
 }

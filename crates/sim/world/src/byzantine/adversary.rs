@@ -1,8 +1,8 @@
-//! Controls the Byzantine members (liars). Each runs the production code, with its incoming and
+//! Controls the Byzantine members (attackers). Each runs the production code, with its incoming and
 //! outgoing messages filtered.
 //!
-//! A lie has up to two parts: one alters outgoing messages, and the other injects extra messages on
-//! every tick.
+//! A [`Lie`] is one scripted misbehaviour. It alters outgoing messages, injects extra messages on
+//! every tick, or both.
 
 mod attacker_context;
 mod certificates;
@@ -34,7 +34,7 @@ pub(super) struct Adversary {
 }
 
 struct ActiveLie {
-    /// The index of the fault in the script.
+    /// The index in the script's `faults`.
     fault_index: usize,
     member: NodeId,
     lie: Lie,
@@ -58,7 +58,8 @@ impl Adversary {
     pub(super) fn start_lie(&mut self, fault_index: usize, member: NodeId, lie: Lie) {
         self.has_flooded |= lie == Lie::Flood;
         self.active_lies.push(ActiveLie { fault_index, member, lie });
-        // `Garble` runs last, because the other lies do arithmetic on a message's fields.
+        // `CorruptBytes` runs last, because the other lies do arithmetic on a message's fields,
+        // which could overflow on corrupt values.
         self.active_lies.sort_by_key(|active| active.lie == Lie::CorruptBytes);
     }
 
@@ -142,7 +143,7 @@ impl Adversary {
         }
     }
 
-    /// Returns a liar's context and active lies, or `None` for an honest or stopped member.
+    /// Returns an attacker's context and active lies, or `None` for an honest or stopped member.
     fn attacker_context<'a, 'r>(
         &'a mut self,
         ctx: &'a mut PbftSimContext<'r>,

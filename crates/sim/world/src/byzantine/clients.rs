@@ -22,7 +22,8 @@ struct HonestClient {
     node: NodeId,
     epochs: EpochChain,
     queue: VecDeque<RegisterCommand>,
-    /// The current or most recent call. Late replies may still expose a liar.
+    /// The current or most recent call. It is kept after completion, because late replies may still
+    /// expose a Byzantine member.
     call: Option<SignedCall>,
     /// The number of attempts over all calls. Also identifies the current timer.
     attempts: u64,
@@ -73,7 +74,8 @@ impl HonestClients {
         let waiting = client.call.as_ref().filter(|call| !call.is_complete);
         let Some(call) = waiting.filter(|_| attempt == client.attempts) else { return };
         if ctx.wall().since(call.request.timestamp()) > ctx.options.request_lifetime / 2 {
-            // The request has expired on all members, so its outcome stays unknown.
+            // The request is too old to retry, so its outcome stays unknown. Sign the command again
+            // as a new request.
             ctx.stats.unknown_calls += 1;
             client.sign_request(ctx, call.command);
         }
@@ -126,8 +128,8 @@ impl HonestClient {
         self.call = Some(SignedCall { command, request, replies, is_complete: false });
     }
 
-    /// Sends the request to all members. A first attempt sometimes goes to a single member's front
-    /// instead.
+    /// Sends the request to all members. A first attempt sometimes goes to only one, which must
+    /// forward it.
     fn send_request(&mut self, ctx: &mut PbftSimContext<'_>, is_first: bool) {
         let Some(SignedCall { request, .. }) = &self.call else { return };
         self.attempts += 1;

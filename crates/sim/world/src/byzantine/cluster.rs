@@ -91,7 +91,8 @@ impl<'r> PbftCluster<'r> {
         &mut self.hosts[index]
     }
 
-    /// Returns the index in `hosts` of one copy of a member.
+    /// Returns the index in `hosts` of a member. The `Second` side exists only while the member has
+    /// a twin (a second process with the same key).
     pub(super) fn host_index(&self, node_id: NodeId, side: TwinSide) -> Option<usize> {
         let is_match =
             |host: &PbftHost| (host.node_id, host.side) == (node_id, side) && !host.is_retired;
@@ -196,7 +197,7 @@ impl<'r> PbftCluster<'r> {
     }
 }
 
-/// Returns the diagram's columns.
+/// Returns the id and label of each node in the trace's sequence diagram.
 fn trace_nodes(script: &Script, members: usize) -> Vec<(NodeId, String)> {
     let members = (1..).take(members).map(|node_id| (node_id, format!("n{node_id}")));
     let has_faulty = script.faults.iter().any(|it| matches!(it.item, Fault::FaultyClient { .. }));

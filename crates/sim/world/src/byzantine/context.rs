@@ -143,6 +143,7 @@ impl<'r> PbftSimContext<'r> {
         self.queue.len()
     }
 
+    /// Records the violation in `verdict`, unless the run already has one.
     pub(super) fn check(&mut self, verdict: Result<(), Violation>) {
         if let (Err(violation), None) = (verdict, &self.violation) {
             let node = violation.nodes.first().copied().unwrap_or(0);
@@ -165,7 +166,7 @@ impl<'r> PbftSimContext<'r> {
         self.send_as((from, TwinSide::First), to, packet, 0);
     }
 
-    /// Sends a packet from one copy of a member, with an extra delay.
+    /// Sends a packet with an extra delay. `sender_side` identifies the sender if it has a twin.
     pub(super) fn send_as(
         &mut self,
         (from, sender_side): (NodeId, TwinSide),

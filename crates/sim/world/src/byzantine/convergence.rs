@@ -1,4 +1,4 @@
-//! Checks liveness at the end of a run, when all faults except lies have stopped.
+//! Checks liveness at the end of a run, when all faults except Byzantine behaviour have stopped.
 //!
 //! Every honest client must get its result in bounded time. Every honest member must then catch up
 //! with the batches executed so far.
@@ -14,8 +14,9 @@ use super::oracles::memory;
 use super::settings;
 use crate::network::FIRST_CLIENT;
 
-/// The deadline, in multiples of the maximum timeout. Each of two calls may meet f faulty primaries
-/// in a row, and so may each roster change.
+/// The deadline, in multiples of the maximum timeout. A client has up to two calls left (one in
+/// flight and a final one). Each may meet f faulty primaries in a row, and so may each roster
+/// change.
 const DEADLINE_TIMEOUTS: u32 = 16;
 
 #[derive(Default)]

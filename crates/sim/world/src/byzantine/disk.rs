@@ -18,7 +18,8 @@ pub(super) struct JournalDisk {
 }
 
 impl JournalDisk {
-    /// Appends a record. Returns whether its ticket directly follows the previous one.
+    /// Appends a record. Returns whether its ticket (write sequence number) directly follows the
+    /// previous one.
     pub(super) fn append(&mut self, ticket: Ticket, record: JournalRecord) -> bool {
         let is_next = ticket == self.last_ticket().next();
         self.journal.push((ticket, record));

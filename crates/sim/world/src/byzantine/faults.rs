@@ -1,4 +1,5 @@
-//! Injects the script's faults. Faults on files or Raft leadership are skipped.
+//! Injects the script's faults into a PBFT run. Faults that only the Raft simulator supports, such
+//! as file corruption, are skipped.
 
 use std::time::Duration;
 

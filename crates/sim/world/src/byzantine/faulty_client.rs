@@ -1,5 +1,5 @@
-//! A Byzantine client that is listed in the roster and colludes with the liars. It never waits for
-//! a reply.
+//! A Byzantine client that is listed in the roster and colludes with the Byzantine members. It
+//! never waits for a reply.
 
 use synod_base::Time;
 use synod_pbft::{Committee, SignedRequest, Signer};

@@ -29,7 +29,7 @@ pub(super) struct PbftHost {
     /// Whether the host is permanently shut down.
     pub(super) is_retired: bool,
     pub(super) paused_until: Time,
-    /// The number of disk and state machine jobs so far. Keys each job's RNG.
+    /// The number of disk and state machine jobs so far. It seeds each job's latency.
     job_count: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Cheap fake signatures.
 //!
-//! A signature is the signed hash followed by the signer's key. Liars cannot forge one, because
-//! they only get their own [`FakeKey`]s.
+//! A signature is the signed hash followed by the signer's key. Byzantine members cannot forge one,
+//! because they only get their own [`FakeKey`]s.
 
 use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer, Verifier};
 use synod_record::NodeId;

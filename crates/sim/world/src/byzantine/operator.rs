@@ -1,7 +1,8 @@
-//! Simulates the members' operators, who jointly make one roster change at a time.
+//! Simulates the members' operators, who jointly make one roster (membership) change at a time.
 //!
-//! Every member endorses the next roster. Once the handover is durable on an honest remaining
-//! member, the operators shut down the removed member or restart the rekeyed one.
+//! Every member endorses the next roster, which yields a handover certificate. Once that is durable
+//! on an honest remaining member, the operators shut down the removed member or restart the rekeyed
+//! one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -59,7 +60,8 @@ impl PbftCluster<'_> {
         }
     }
 
-    /// Returns `None` if the action yields an invalid roster, or one with more than f liars.
+    /// Plans the roster change for an action. Returns `None` if the new roster is invalid or has
+    /// more than f Byzantine members.
     fn plan_roster_change(&mut self, action: OperatorAction) -> Option<PendingRosterChange> {
         let old_committee = self.oracles.committee().clone();
         let mut members = old_committee.roster.members().to_vec();

@@ -1,13 +1,14 @@
 //! Invariants that must hold despite Byzantine members. The oracles observe the messages, writes,
 //! executions and events of honest members.
 //!
-//! | file | oracles |
-//! |---|---|
-//! | `history` | `agreement`, `validity`, `at-most-once`, `execution`, `agreed-time`, `true-state`, `true-result` |
-//! | `votes` | `durability`, `contradiction`, `monotone`, `watermarks`, `view-change` |
-//! | `lemmas` | `prepared-once`, `decided-stays`, `stable-checkpoint` |
-//! | `memory` | `memory` |
-//! | this one | `framed`: no honest member is reported as faulty |
+//! | file | invariant | oracle ids |
+//! |---|---|---|
+//! | `history` | members execute the same valid requests | `agreement`, `validity`, `at-most-once`, `execution`, `agreed-time` |
+//! | `history` | states and results match that history | `true-state`, `true-result` |
+//! | `votes` | a member's votes are durable and consistent | `durability`, `contradiction`, `monotone`, `watermarks`, `view-change` |
+//! | `lemmas` | the steps of the safety proof hold | `prepared-once`, `decided-stays`, `stable-checkpoint` |
+//! | `memory` | memory use is bounded | `memory` |
+//! | this one | no honest member is reported as faulty | `framed` |
 
 mod history;
 mod lemmas;
@@ -38,7 +39,8 @@ pub(super) struct PbftOracles {
     /// Every epoch that an honest member has started.
     epochs: EpochChain,
     history: ExecutionHistory,
-    /// `None` with more than f liars, so that the run continues until a visible guarantee breaks.
+    /// `None` with more than f Byzantine members. The lemmas would fail first, and such a run
+    /// should continue until a client-visible guarantee breaks.
     lemmas: Option<Lemmas>,
     vote_checkers: BTreeMap<NodeId, VoteChecker>,
 }

@@ -40,7 +40,7 @@ pub(super) fn operation(command: RegisterCommand) -> PbftOperation {
 impl Registers {
     /// Executes a batch. Returns each request's digest and result.
     pub(super) fn execute(&mut self, execution: &BatchExecution) -> Vec<(Hash, Bytes)> {
-        // Empty batches use space too.
+        // Count a fixed overhead per batch, so that empty batches also lead to a snapshot.
         self.bytes_since_snapshot += 32;
         let mut results = Vec::new();
         for (request, verdict) in &execution.requests {

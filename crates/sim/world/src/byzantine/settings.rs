@@ -16,7 +16,7 @@ pub(super) fn options(script: &Script) -> PbftOptions {
         checkpoint_period: 4,
         window: 12 + script.seed % 5,
         in_flight_max: tuning.in_flight_max.max(1) as usize,
-        // An endorsement holds a whole roster.
+        // A batch must fit a roster endorsement, which lists every client.
         batch_bytes_max: (tuning.append_bytes_max as usize).max(2_048 + 64 * client_count(script)),
         pending_bytes_max: 1 << 20,
         sessions_max: if tuning.sessions_max == 0 { 64 } else { tuning.sessions_max as usize },
@@ -64,7 +64,7 @@ pub(super) fn member_id(node_id: NodeId) -> MemberId {
     MemberId::new(u64::from(node_id))
 }
 
-/// Returns zero for an out-of-range id forged by a liar.
+/// Converts a member id. Returns zero for an out-of-range id, which a Byzantine member may forge.
 pub(super) fn node_id(id: MemberId) -> NodeId {
     NodeId::try_from(id.get()).unwrap_or(0)
 }

@@ -65,7 +65,8 @@ pub(crate) enum SimEvent {
         member: u32,
         generation: u32,
     },
-    /// The edit of a member's directory is reverted.
+    /// A member's directory gets back the peer incarnations that `Fault::ForgeIncarnations`
+    /// replaced.
     RepairDirectory {
         member: u32,
     },
@@ -171,6 +172,7 @@ impl<'r, G: SimNode> SimContext<'r, G> {
         self.observer_for(0).observe(observation);
     }
 
+    /// Records a violation, unless the run already has one.
     pub(crate) fn fail(&mut self, oracle: &'static str, nodes: Vec<NodeId>, message: String) {
         self.violation.get_or_insert(Violation { oracle, message, nodes });
     }

@@ -216,7 +216,8 @@ fn delete(key: Key) -> Op {
     Op::Delete(DeleteRange::new(KEYSPACE, KeyRange::key(&*key_name(key))))
 }
 
-/// Reads only the revision.
+/// Builds a count-only read, so that the response carries the store's revision even if the
+/// transaction changes nothing.
 fn read_revision(key: Key) -> Op {
     let range = KeyRange::key(&*key_name(key));
     Op::Range(RangeRequest { count_only: true, ..RangeRequest::new(KEYSPACE, range) })

@@ -54,8 +54,8 @@ pub(crate) enum CallPhase {
 }
 
 impl InFlightCall {
-    /// Returns whether retries need a session for deduplication. Records with idempotency keys need
-    /// none, unless the append expects them to be new, which would reject the retry.
+    /// Returns whether retries need a session for deduplication. Records with dedup keys need none,
+    /// unless the append expects them to be new, which would reject the retry.
     pub(crate) fn needs_session(&self) -> bool {
         let is_idempotent = match self.call {
             StoreCall::Append { has_dedup_key, expect, .. } => {

@@ -288,7 +288,7 @@ impl StoreClients {
             Error::Rejected(synod_keyspace::Error::ResponseEvicted { .. }) => {
                 self.finish_call(ctx, client, &CallOutcome::Unknown);
             }
-            // The upgrade is not complete, or this member has not applied it yet.
+            // The feature level upgrade is not complete, or this member has not applied it yet.
             Error::Rejected(synod_keyspace::Error::FeatureLevelTooLow { .. }) => {
                 call.unresolved_attempts -= 1;
                 self.schedule_retry(ctx, client, from, None);

@@ -34,7 +34,7 @@ fn with_flipped_bit(bytes: &Bytes, rng: &mut Xoshiro256) -> Bytes {
     bytes.into()
 }
 
-/// Returns the voters with a high bit set in the first id.
+/// Returns a different membership, made by setting a high bit in the first voter's id.
 fn with_other_voter(membership: &Membership) -> Membership {
     let mut voters = membership.voters().to_vec();
     if let Some(first) = voters.first_mut() {

@@ -1,4 +1,5 @@
-//! Starts a new cluster from a backup, or forces one from a member's directory.
+//! Simulates disaster recovery: starts a new single-member cluster from a backup, or forces one
+//! from a surviving member's directory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use synod_wal::{FileName, ModelDisk};
 use super::calls::{KEYSPACE, decode_read};
 use super::{ModelDirectory, file_end_state, options};
 
-/// As in production.
+/// The gap between the old cluster's revisions and the new one's, so that no revision is reused.
+/// Production uses the same value.
 const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 /// Restores the disk's newest snapshot and returns the new member's record files, or `None` if

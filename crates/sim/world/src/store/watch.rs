@@ -1,4 +1,7 @@
 //! The client side of a watch: an ordered stream that resumes after every interruption.
+//!
+//! For flow control, the member sends at most `credit` batches beyond those that the client has
+//! reported as consumed.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

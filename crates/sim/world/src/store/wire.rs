@@ -56,18 +56,18 @@ pub(crate) struct SimResponse {
 
 #[derive(Clone, Debug)]
 pub(crate) enum SimResponseBody {
-    /// The watch is alive, and `sent` batches were sent.
+    /// The response to a ping: the watch is alive.
     Alive {
         sent_batches: u64,
     },
     Result(Box<Result<MachineResponse, Error>>),
-    /// The `nth` batch of a watch.
+    /// A batch of a watch. `batch_index` counts from zero.
     Batch {
         batch_index: u64,
         events: Rc<[Arc<Event>]>,
         revision: Revision,
     },
-    /// The watch ended after `nth` batches.
+    /// The watch ended after `batch_index` batches.
     Ended {
         batch_index: u64,
         error: Error,

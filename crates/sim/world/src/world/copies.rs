@@ -41,7 +41,9 @@ struct SimProgressStore {
     clone_detectors: BTreeMap<u32, CloneDetector>,
     saved_progress: Vec<(MemberId, MemberProgress)>,
     published_at: Time,
-    /// Whether its files' inodes differ from those recorded in the directory.
+    /// Whether the member can detect that its directory is a copy, which production does by
+    /// comparing inodes. It then starts on probation, until its peers have reported their view of
+    /// its progress.
     is_copy: bool,
     directory_copy: Option<DirectoryCopy>,
     witness: Option<RollbackWitness>,
@@ -59,12 +61,13 @@ struct DirectoryCopy {
     progress: MemberProgress,
 }
 
-/// The leader at the time of a member's rollback.
+/// The leader at the time of a member's rollback. It knows the last entry that the member
+/// acknowledged, so it must detect the rollback.
 #[derive(Clone, Copy, Debug)]
 struct RollbackWitness {
     number: u32,
-    /// The generation that knows of the acknowledgement; `None` once the witness has saved it to
-    /// disk.
+    /// The generation of the witness's process that holds the acknowledgement in memory. `None`
+    /// once it is saved to disk and survives restarts.
     generation: Option<u32>,
     acknowledged: LogPosition,
 }
@@ -242,6 +245,8 @@ impl<G: SimNode> World<'_, G> {
         is_established
     }
 
+    /// Fails the run if `other` has accepted member `number` although it knows of an acknowledged
+    /// entry that the member has lost.
     fn check_witness(&mut self, number: u32, other: u32) {
         let Some(witness) = self.peer_progress.get_mut(number).witness else { return };
         let Some(status) = self.raft_of(number).map(Raft::status) else { return };
@@ -258,7 +263,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Records that process `run` dials `to` as member `from`.
+    /// Records that the process `run_id` dials `to` as member `from`.
     fn observe_dial(&mut self, from: u32, to: u32, run_id: u64) -> CloneCheck {
         let connected_run_id = self.is_connected(to, from).then(|| self.generation_of(from).into());
         let detector = self.peer_progress.get_mut(to).clone_detectors.entry(from).or_default();
@@ -334,8 +339,11 @@ impl<G: SimNode> World<'_, G> {
         true
     }
 
-    /// Restarts a member from its directory copy. An image that some peer would accept could lose
-    /// writes undetectably, so it is treated as a plain copy.
+    /// Restarts a member from its directory copy.
+    ///
+    /// A disk image (`is_image`) preserves inodes, so only the peers can detect the rollback. If
+    /// some peer would miss it, writes could be lost undetectably, so the image is treated as a
+    /// plain file copy.
     pub(crate) fn roll_back(&mut self, number: u32, is_image: bool, down_us: u64) -> bool {
         let id = self.member(number).id();
         let (Some(copy), Some(leader)) =

@@ -295,7 +295,7 @@ impl<G: SimNode> World<'_, G> {
         let index_of = |number: u32| (number as usize).wrapping_sub(1);
         let is_down = |number: u32| {
             self.members.get(index_of(number)).is_some_and(|member| {
-                // An empty disk has no owner.
+                // An unformatted disk names no member, so a swap could not be detected.
                 !member.is_up()
                     && member.drive.model.files().contains(&FileName::Format)
                     && !member.is_lost
@@ -334,7 +334,8 @@ impl<G: SimNode> World<'_, G> {
             || member.may_refuse_start
             || member.was_sole_voter && member.damaged_until.is_some()
         {
-            // The member must not guess its vote or run without its snapshot.
+            // Refusing to start is correct here: the member must not guess its vote or run without
+            // its snapshot.
             self.mark_lost(number);
             self.ctx.stats.refused_starts += 1;
             if !is_alone {

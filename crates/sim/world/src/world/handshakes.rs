@@ -1,9 +1,10 @@
 //! Simulates the peer identity handshake, for faults that change a member's identity.
 //!
-//! In production, both ends of a new connection verify the other's incarnation before any message
-//! passes (`synod-peer-identity`). Scripts with such faults run the same code, and members redial
-//! periodically. In other scripts all members are always connected. The simulator checks that a
-//! member exits on its peers' reports only if it really lost its data or was removed.
+//! In production, both ends of a new connection verify the other's incarnation (the random id of
+//! its data directory) before any message passes (`synod-peer-identity`). Scripts with such faults
+//! run the same code, and members redial periodically. In other scripts all members are always
+//! connected. The simulator checks that a member exits on its peers' reports only if it really lost
+//! its data or was removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,7 +50,7 @@ struct IdentityState {
     is_new: bool,
     /// Whether it restarted under its old id with missing or stale data.
     has_lost_data: bool,
-    /// The value of `known` before it was forged.
+    /// The value of `incarnations` before it was forged.
     original_incarnations: Option<KnownIncarnations>,
 }
 
@@ -320,7 +321,7 @@ impl<G: SimNode> World<'_, G> {
         let incarnations = identity.incarnations.take().expect("member has started");
         identity.incarnations = Some(forge_incarnations(&incarnations));
         identity.original_incarnations = Some(incarnations);
-        // The peers redial within this time.
+        // Within this time after the repair, the peers redial and replace the false reports.
         let grace = Duration::from_micros(2 * self.ctx.script.tuning.election_timeout_us);
         self.handshakes.forged_until = now + Duration::from_micros(for_us) + grace;
         self.ctx.schedule_after_us(for_us, SimEvent::RepairDirectory { member: number });
@@ -339,8 +340,8 @@ impl<G: SimNode> World<'_, G> {
         self.crash_for(number, CrashRetention::All, RESTART_US, false);
     }
 
-    /// Restarts a removed member that has exited, with a forged directory that records neither
-    /// fact.
+    /// Restarts a removed member that has exited. Its directory is forged: it has wrong
+    /// incarnations for all peers, and no record that the member was excluded.
     pub(crate) fn restart_removed(&mut self, number: u32) -> bool {
         let mut rng = self.ctx.rngs.rng(RngDomain::Crash, u64::from(number) << 32, 0);
         let Some(member) = self.members.get_mut((number as usize).wrapping_sub(1)) else {

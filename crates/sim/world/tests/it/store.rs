@@ -107,7 +107,8 @@ fn zone_affinity_avoids_partitioned_zone() {
         script.duration_us = 3_000_000;
         script.network.zones = vec![0, 0, 0, 1];
         script.tuning.clients_prefer_own_zone = clients_stay_near;
-        // Longer than the client timeout.
+        // Members hold a request for longer than the client timeout, so calls to the partitioned
+        // member time out.
         script.tuning.wait_max_us = 7_000_000;
         let fault = Fault::Partition { groups: vec![vec![4]], for_us: 3_000_000 };
         script.faults = vec![Timed { at_us: 0, item: fault }];

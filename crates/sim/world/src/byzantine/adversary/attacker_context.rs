@@ -1,4 +1,4 @@
-//! The state and helpers that one Byzantine member (a liar) uses to build attacks.
+//! The state and helpers that one Byzantine member uses to build attacks.
 
 use synod_base::{MemberId, Time, Xoshiro256};
 use synod_pbft::{
@@ -38,7 +38,7 @@ impl AttackerContext<'_, '_> {
         SignedVote { vote, voter: self.id(), signature }
     }
 
-    /// Builds a vote in the liar's current view.
+    /// Builds a vote in the attacker's current view.
     pub(super) fn vote(&self, phase: VotePhase, sequence: Sequence, digest: Hash) -> PbftVote {
         PbftVote {
             phase,
@@ -49,8 +49,8 @@ impl AttackerContext<'_, '_> {
         }
     }
 
-    /// Builds a certificate signed only by liars. With `is_padded`, signatures are repeated to
-    /// reach the quorum size.
+    /// Builds a certificate signed only by Byzantine members. With `is_padded`, signatures are
+    /// repeated to reach the quorum size.
     pub(super) fn coalition_certificate(
         &self,
         vote: PbftVote,
@@ -74,8 +74,8 @@ impl AttackerContext<'_, '_> {
         self.pbft.status().executed.plus(1 + self.rng.below(2))
     }
 
-    /// Returns a number below `count`. For a given `subject`, it is the same for all liars and
-    /// recipients.
+    /// Picks one of `count` strategies. The result depends only on the seed and the arguments, so
+    /// all attackers use the same strategy for a given `subject` (a view or sequence number).
     pub(super) fn coalition_strategy(&self, subject: u64, count: u64) -> u64 {
         self.ctx.rngs.number(RngDomain::Lie, count, subject) % count
     }

@@ -1,4 +1,5 @@
-//! State shared by all liars: their keys and the messages that any of them has seen.
+//! State shared by all Byzantine members: their signing keys and the messages that any of them has
+//! seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,8 @@ pub(super) struct Coalition {
     pub(super) oldest_request: Option<SignedRequest>,
     /// Maps a batch's digest to the digest of the conflicting batch that deceived members get.
     pub(super) forks: BTreeMap<Hash, Hash>,
-    /// Messages to replay: all of the rare kinds, and in `common` a sample of the rest.
+    /// Messages to replay: every handover, snapshot offer, view change and new view.
+    /// `sampled_messages` adds a sample of all kinds.
     pub(super) rare_messages: Vec<PbftMessage>,
     pub(super) sampled_messages: Vec<PbftMessage>,
     message_count: u64,
@@ -85,7 +87,7 @@ impl Coalition {
         self.batches.get(&digest)
     }
 
-    /// Signs the vote as each liar in the committee.
+    /// Signs the vote as each Byzantine member of the committee.
     pub(super) fn sign_all(&self, committee: &Committee, vote: PbftVote) -> Vec<SignedVote> {
         let hash = vote.hash(committee.cluster);
         let attackers = committee.roster.members().iter().filter(|member| self.includes(member.id));
@@ -98,7 +100,7 @@ impl Coalition {
             .collect()
     }
 
-    /// Returns every certificate above `after` that the liars can complete with their own
+    /// Returns every certificate above `after` that the coalition can complete with its own
     /// signatures, ordered by sequence number and view. Honest members may not know these
     /// certificates.
     pub(super) fn certificates<'a>(

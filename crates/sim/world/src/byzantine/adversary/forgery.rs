@@ -1,4 +1,4 @@
-//! Forges messages from other members, signed with the liar's own key.
+//! Forges messages from other members, signed with the Byzantine member's own key.
 
 use synod_base::MemberId;
 use synod_pbft::{

@@ -12,7 +12,7 @@ use crate::byzantine::keys::{FakeKey, Impostor};
 use crate::byzantine::registers::operation;
 use crate::network::FIRST_CLIENT;
 
-/// Applies a lie to the liar's own pre-prepare.
+/// Applies a lie to the attacker's own pre-prepare.
 pub(super) fn alter(
     attacker: &AttackerContext<'_, '_>,
     lie: &Lie,
@@ -68,8 +68,9 @@ fn propose(attacker: &AttackerContext<'_, '_>, vote: PbftVote, batch: RequestBat
     }
 }
 
-/// Sends deceived members the batch without its first request, and matching votes. All liars' votes
-/// accompany each proposal, so that each half decides before it sees the other's messages.
+/// Sends deceived members the batch without its first request, and matching votes. The whole
+/// coalition's votes accompany each proposal, so that each half of the cluster decides before it
+/// sees the other's messages.
 pub(super) fn equivocate(
     attacker: &mut AttackerContext<'_, '_>,
     to: NodeId,
@@ -91,6 +92,7 @@ pub(super) fn equivocate(
     message
 }
 
+/// Rewrites a proposal or vote to refer to the conflicting batch.
 fn fork(attacker: &mut AttackerContext<'_, '_>, message: PbftMessage) -> PbftMessage {
     let conflicting_vote = |attacker: &AttackerContext<'_, '_>, vote: PbftVote| {
         let digest = attacker
@@ -120,7 +122,7 @@ fn fork(attacker: &mut AttackerContext<'_, '_>, message: PbftMessage) -> PbftMes
 }
 
 /// Proposes near the last executed sequence number, either in the current view regardless of its
-/// primary, or in a later view that the liar would lead.
+/// primary, or in a later view that the attacker would lead.
 pub(super) fn propose_out_of_turn(attacker: &mut AttackerContext<'_, '_>) {
     let (status, roster) = (attacker.pbft.status(), &attacker.committee.roster);
     let Some(views_ahead) = attacker.pick(&[0, 1, 1 << 40]) else { return };

@@ -7,8 +7,8 @@ use super::attacker_context::AttackerContext;
 use crate::byzantine::context::PbftPacket;
 use crate::byzantine::{keys, settings};
 
-/// Replies before any honest member can, both as the liar and under an honest member's id. All
-/// liars send the same result.
+/// Replies before any honest member can, under both the attacker's id and an honest member's. All
+/// attackers send the same false result, so that their replies match.
 pub(super) fn send_false_replies(attacker: &mut AttackerContext<'_, '_>, request: &SignedRequest) {
     let senders: Vec<MemberId> = attacker
         .pick_honest_member()

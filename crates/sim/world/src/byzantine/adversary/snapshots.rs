@@ -29,7 +29,7 @@ fn choose_attack(attacker: &AttackerContext<'_, '_>, sequence: Sequence) -> Snap
     attacks[attacker.coalition_strategy(sequence.get(), attacks.len() as u64) as usize]
 }
 
-/// Sends an unsolicited offer of the liar's newest snapshot.
+/// Sends an unsolicited offer of the attacker's newest snapshot.
 pub(super) fn advertise(attacker: &mut AttackerContext<'_, '_>) {
     let newest = attacker.host.disk.images().last();
     if let Some(offer) = newest.and_then(|image| offer(attacker, image.snapshot.sequence))
@@ -39,6 +39,8 @@ pub(super) fn advertise(attacker: &mut AttackerContext<'_, '_>) {
     }
 }
 
+/// Applies the chosen attack to an outgoing message. Drops decisions, so that a lagging member must
+/// fetch the snapshot.
 pub(super) fn alter(
     attacker: &AttackerContext<'_, '_>,
     message: PbftMessage,

@@ -32,8 +32,8 @@ pub(super) fn falsify_view_change(
             prepared.iter_mut().for_each(|it| it.vote.view = View::new(view.get() - 1));
             sign_view_change(attacker, view, stable, prepared)
         }
-        // Withhold certificates that only the liars can complete until a later view, in which they
-        // are outdated.
+        // Omit the previous view's certificates. A later view change reveals them, when they are
+        // stale and honest members may have prepared another batch.
         _ => {
             let mut prepared = oldest_certificates(attacker, view, low_watermark);
             prepared.retain(|it| it.vote.view.next() < view);

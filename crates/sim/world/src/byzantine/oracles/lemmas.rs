@@ -1,5 +1,5 @@
 //! Checks the lemmas of the PBFT paper's safety proof (§4.5.1). A bug violates one of them long
-//! before a liar manages to fork the history.
+//! before a Byzantine member manages to fork the history.
 
 use std::collections::{BTreeMap, BTreeSet};
 

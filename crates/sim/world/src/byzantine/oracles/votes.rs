@@ -159,8 +159,8 @@ impl VoteChecker {
         violation("monotone", self.node_id, &message)
     }
 
-    /// Checks the high watermark: a member may execute beyond its window, but not vote on the order
-    /// there (§4.3).
+    /// Checks the high watermark: a member may execute batches beyond its window, but must not send
+    /// prepare or commit votes for them (PBFT paper, §4.3).
     fn check_window(&self, vote: &PbftVote) -> OracleResult {
         let high = self.status.stable.plus(self.window);
         if vote.phase == VotePhase::Checkpoint || vote.sequence <= high {
