@@ -106,8 +106,8 @@ impl AppWatcher {
         Self { data_dir: Some(data_dir.clone()), ..self }
     }
 
-    /// Returns whether `status` misses the exit of a ready instance. The store can lag after an
-    /// outage; a newer status will follow.
+    /// Returns whether `status` reports an instance as ready although its process has exited. The
+    /// store can lag after an outage; a newer status will follow.
     fn is_stale(&self, status: &AppStatus) -> bool {
         let Some(data_dir) = self.data_dir.as_ref().filter(|_| status.is_settled()) else {
             return false;

@@ -12,7 +12,8 @@ use synod_operation::{Failure, FailureKind};
 use synod_spec::{App, Service};
 use synod_term::Terminal;
 
-/// Variables that programs need in order to run. None of them points to an external system.
+/// The variables that an isolated app still inherits: programs need them to run, and none points to
+/// an external system.
 const SYSTEM_VARIABLES: [&str; 10] =
     ["HOME", "LANG", "LC_ALL", "LC_CTYPE", "LOGNAME", "PATH", "SHELL", "TMPDIR", "TZ", "USER"];
 
@@ -81,8 +82,8 @@ fn add_env_files(
     Ok(())
 }
 
-/// Returns the variables that any service refers to. If one service refers to a variable, its
-/// absence from the others counts as deliberate.
+/// Returns the variables that any service refers to as `${env.NAME}`. If one service refers to a
+/// variable, its absence from the others counts as deliberate.
 pub(crate) fn referenced_variables(app: &App) -> BTreeSet<String> {
     app.services.values().flat_map(references).map(|reference| reference.name.to_owned()).collect()
 }

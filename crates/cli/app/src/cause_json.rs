@@ -1,4 +1,4 @@
-//! The JSON form of a cause, for `why` and `ps`.
+//! The JSON form of a diagnosed problem, for `synod why` and `synod ps`.
 
 use serde::Serialize;
 use synod_diagnosis::{Cause, Reason};

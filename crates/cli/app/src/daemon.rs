@@ -150,7 +150,8 @@ async fn stop(session: &CliSession) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let CliSession { data_dir, terminal } = session;
     if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
-        // A killed daemon may be about to restart.
+        // A killed daemon may be about to restart. Removing its restart file cancels that, unless
+        // the new daemon has already started.
         restart_file::remove(data_dir)?;
         if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
             terminal.info("no daemon is running");

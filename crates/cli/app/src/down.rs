@@ -105,7 +105,8 @@ async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
     let is_aborted =
         |error| matches!(kind_of(error), FailureKind::Interrupted | FailureKind::Unreachable);
     if outcome.as_ref().is_err_and(is_aborted) {
-        // There is no way to check now whether the daemon is idle.
+        // Leave the daemon running: the user has stopped waiting, or the daemon cannot report
+        // whether it is idle.
         return outcome.map(|()| Exit::Success);
     }
     // Do this after errors too, since this command may have started the daemon.
@@ -164,7 +165,8 @@ async fn stop_selected(
         }
         let first_interrupt = FirstInterrupt::Warn;
         let stopped = if args.all {
-            // A second stop request would override a concurrent `synod up`.
+            // Only wait here. The stop was requested above, and a second request would override a
+            // concurrent `synod up`.
             let open =
                 session.with_retry(async || AppWatcher::open(client, app, session.terminal).await);
             match interrupts.defer_during(&session.terminal, open).await {
@@ -302,7 +304,7 @@ async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str
     let mut stopped = 0;
     let apps = select_apps(args, offline::apps(dir)?)?;
     restart_file::remove(&session.data_dir)?;
-    // Record the stop first, because a daemon may start at any moment.
+    // Record the stop first, so that a daemon that starts meanwhile does not restart the instances.
     for app in &apps {
         pending_down::record(&session.data_dir, app)?;
     }

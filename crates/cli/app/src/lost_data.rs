@@ -1,6 +1,7 @@
-//! Reruns finished tasks whose data directory was deleted, for example to reset a database.
+//! Reruns finished tasks after a user has deleted a data directory, for example to reset a
+//! database.
 //!
-//! Their inputs are unchanged but their output is gone: `initdb` must run again, and so must a
+//! The tasks' inputs are unchanged but their output is gone: `initdb` must run again, and so must a
 //! migration that depends on the database.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +36,8 @@ fn is_lost(kind: Kind, dir: &Path) -> bool {
     }
 }
 
-/// Restarts the finished tasks whose data is gone, and returns the data's owner for each task.
-/// Calls `precondition` first if there are any.
+/// Restarts the finished tasks whose data is gone, and maps each to the service that lost the data.
+/// Calls `precondition` before the first restart.
 ///
 /// Must precede other requests, so that dependents wait for the tasks instead of starting with an
 /// empty directory.

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 
 use synod_jobs::AppStatus;
 
-/// Sorts each service before its dependencies. A stopping service waits only for dependents that
-/// are already marked as stopping, and must stay up for their last requests.
+/// Sorts each service before its dependencies, which is the order for stop requests. A service
+/// stays up for a dependent's last requests only if that dependent is already marked as stopping.
 pub(crate) fn sort_dependents_first(app: &AppStatus, services: &mut [String]) {
     // A dependent has more transitive dependencies than any service that it needs.
     services.sort_by_key(|service| Reverse(transitive_needs(app, service).len()));
 }
 
+/// Returns the services that `service` depends on, directly or indirectly.
 pub(crate) fn transitive_needs<'a>(app: &'a AppStatus, service: &str) -> BTreeSet<&'a str> {
     let needs = |name: &str| {
         let found = app.services.iter().find(|service| service.name == name);

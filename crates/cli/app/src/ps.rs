@@ -118,8 +118,8 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// Adds the stable service addresses. Services without a gateway host name, such as databases, have
-/// no other.
+/// Adds each service's stable loopback address. It is the only address of a service without a
+/// gateway host name, such as a database.
 async fn add_addresses(client: &AdminClient, view: &mut PsView) {
     for app in &view.apps {
         let rows = view.instances.iter_mut().filter(|row| row.app == app.app);
@@ -128,7 +128,7 @@ async fn add_addresses(client: &AdminClient, view: &mut PsView) {
             continue;
         }
         let addresses = client.addresses(&app.app).await;
-        // The app may just have been removed.
+        // Ignore errors, because the app may just have been removed.
         let environment = client.app(&app.app).show_environment().await.unwrap_or_default();
         for row in rows {
             if row.url.is_none() {

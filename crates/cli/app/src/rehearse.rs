@@ -104,7 +104,8 @@ pub struct RehearseArgs {
     load: Vec<String>,
 }
 
-/// An app that is built and copied, and no longer needs the real app.
+/// An app that is built and whose data is copied, so that seeds can run without touching the real
+/// app.
 struct PreparedApp {
     scratch: ScratchDir,
     app: App,
@@ -133,12 +134,14 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
         hidden_dirs,
         live_dirs,
     } = &prepared;
-    // Between the two runtimes the process has one thread, which a user namespace requires.
+    // Enter the sandbox between the two `block_on` calls, because only a single-threaded process
+    // can create a user namespace.
     let sandbox = network.map(|network| Sandbox::enter(network, hidden_dirs)).transpose()?;
     let mut allow_list = args.allow.clone();
     let mut unwatched_dirs = vec![session.data_dir.path().to_owned(), scratch.path().to_owned()];
     if sandbox.is_some() {
-        // Inside the sandbox, these paths resolve to the copy.
+        // Inside the sandbox, the real data paths resolve to the copy, so the app may write to
+        // them.
         for (real, _) in data_copy.copies().filter(|(real, _)| real.is_dir()) {
             allow_list.push(real.to_string_lossy().into_owned());
             unwatched_dirs.push(real.to_owned());
@@ -167,7 +170,8 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
     };
     let search = SeedSearch { session, args, faults: &faults, runner: &runner };
     let outcome = block_on(search.run(&mut interrupts));
-    // An app that the sandbox breaks fails to start, or fails without faults. Both are errors.
+    // If the sandbox breaks the app, it fails to start or fails without faults. Both end as an
+    // error, so suggest another mode.
     if outcome.is_err() && sandbox.is_some() {
         session.terminal.error(
             "note: the copy ran in a sandbox. If it needs the machine's network, pass --sandbox \
@@ -205,7 +209,8 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     );
     let mut exposed_dirs = &copied_dirs | &real_app.data_dirs;
     if network.is_some() {
-        // A mount needs an existing directory.
+        // The sandbox protects hidden and copied directories, but it can mount a copy only over a
+        // directory that exists.
         exposed_dirs.retain(|dir| {
             !(hidden_dirs.contains(dir) || copied_dirs.contains(dir) && dir.is_dir())
         });

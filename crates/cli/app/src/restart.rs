@@ -170,7 +170,8 @@ pub(crate) async fn transition(
     Ok(Exit::Success)
 }
 
-/// Returns the files that services run from now, so that the next `up` does not replace them again.
+/// Returns the digests of the current builds and sources. The restart records them, so that the
+/// next `synod up` does not replace the instances again.
 fn current_digests(session: &CliSession, app: &App) -> Option<RestartBody> {
     let builds = builds::digests(app).ok()?;
     Some(RestartBody { builds, sources: sources::find(app, &session.data_dir).sources })

@@ -48,7 +48,8 @@ pub struct ProbeArgs {
     network: bool,
 }
 
-/// Runs in a separate process, because a failed attempt cannot be undone.
+/// Tries to create the namespaces. This is a separate command because a process cannot undo a
+/// failed attempt.
 pub fn probe(args: &ProbeArgs) -> Result<Exit> {
     let network = if args.network { NetworkMode::Private } else { NetworkMode::Shared };
     Namespaces::enter(network)?.hide(&env::temp_dir())?;

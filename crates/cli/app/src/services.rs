@@ -77,7 +77,7 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
     let mut environments = BTreeMap::new();
     for row in &listing.services {
         if !environments.contains_key(&row.app) {
-            // The app may just have been removed.
+            // Ignore errors, because the app may just have been removed.
             environments.insert(
                 &row.app,
                 client.app(&row.app).show_environment().await.unwrap_or_default(),

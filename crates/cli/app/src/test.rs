@@ -96,7 +96,8 @@ pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
     })?;
     let Some((prepared, mounts)) = prepared else { return Ok(Exit::Interrupted) };
     let is_sandboxed = mounts.is_some();
-    // Between the two runtimes the process has one thread, which a user namespace requires.
+    // Enter the sandbox between the two async runtimes, because only a single-threaded process can
+    // create a user namespace.
     mounts.map_or(Ok(()), |mounts| mounts.enter(&session.data_dir))?;
     run_app_command(session, start_and_stop(session, args, prepared, is_sandboxed))
 }
@@ -118,7 +119,8 @@ async fn prepare(
         () = interrupts.next() => return Ok(None),
         checked = ensure_not_running(session, &name, args.wait) => checked?,
     }
-    // The daemon of a killed test may still be running.
+    // A killed test may have left its daemon running in its own sandbox, where services would see
+    // that test's data.
     if test_sandbox::is_daemon_in_other_sandbox(&session.data_dir) {
         stop_idle_daemon(session).await?;
     }
@@ -157,7 +159,7 @@ async fn start_and_stop(
         Ok(client) => client,
         Err(error) => {
             if is_sandboxed && kind_of(&error) != FailureKind::Interrupted {
-                // The first error is the one to report.
+                // Ignore a failure to stop the daemon, so that the start error is reported.
                 let _ = stop_idle_daemon(session).await;
             }
             watchdog.disarm();

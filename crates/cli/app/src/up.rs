@@ -273,7 +273,8 @@ async fn apply(
         .with_retry(async || rerun_lost_tasks(session, &client, selected, &mut request).await)
         .await?;
     pending_down::cancel(data_dir, &selected.name)?;
-    // Only a test's instances stop with their daemon.
+    // Only tests set `orphan_after_ms`. After a real `synod up`, the data directory no longer
+    // counts as used only for tests.
     if request.apply.orphan_after_ms.is_none() {
         synod_datadir::test_only::clear(data_dir, &selected.name)?;
     }

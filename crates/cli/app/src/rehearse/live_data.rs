@@ -17,7 +17,8 @@ use crate::deadline::CommandDeadline;
 use crate::restart::transition;
 use crate::watchdog::Watchdog;
 
-/// Saves the data; with `--stop`, stops its services meanwhile. Returns the directories that they use.
+/// Copies the app's data. With `--stop`, stops the services that use it during the copy. Returns
+/// the directories that were in use.
 pub(super) async fn save(
     session: &CliSession,
     args: &RehearseArgs,
@@ -70,7 +71,8 @@ async fn running_services(
         .collect())
 }
 
-/// Stops the services, saves the data and restarts them, even if this process is killed.
+/// Stops the services, copies the data and restarts them. A watchdog restarts them if this process
+/// is killed. Returns the directories that were still in use.
 async fn save_while_stopped(
     session: &CliSession,
     args: &RehearseArgs,

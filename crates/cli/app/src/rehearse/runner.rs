@@ -52,7 +52,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// daemon.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The gateway exports its spans once a second.
+/// The time to wait for a trace. The gateway exports its spans only once a second.
 const TRACE_TIMEOUT: Duration = Duration::from_secs(3);
 const TRACE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -145,7 +145,7 @@ impl SeedRunner<'_> {
         // Stop the app even after an error.
         let stopped = run.shutdown(trace_id, interrupts).await;
         run.watchdog.disarm();
-        // Any remaining connections belong to processes that have exited.
+        // Ignore a timeout: any remaining connections belong to processes that have exited.
         let _ = tasks.shutdown(DRAIN_TIMEOUT).await;
         let report = report?;
         let trace = stopped?;

@@ -70,7 +70,7 @@ impl SeedSearch<'_> {
                 session.terminal.info(&format!("  not checked: {unfinished}"));
             }
             if seed_report.findings.is_empty() {
-                // The load would make no calls with other seeds either.
+                // Fail early, because the load would make no calls with other seeds either.
                 if calls == 0 && faults == 0 {
                     return Err(Failure::new(FailureKind::Usage, NO_CALLS).into());
                 }
@@ -141,7 +141,8 @@ impl SeedSearch<'_> {
         Err(Failure::new(FailureKind::Usage, message).into())
     }
 
-    /// Returns the first service for which faults in calls to it alone still cause a finding.
+    /// Reruns the seed once per service, with faults only in calls to that service. Returns the
+    /// first service whose run still has a finding.
     async fn narrow(
         &self,
         seed_report: &RehearsalReport,

@@ -1,4 +1,4 @@
-//! Chooses the `data` on which a test runs.
+//! Decides whether a test runs on the services' real `data` directories or on a copy.
 
 use anyhow::{Context, Result};
 use synod_cli_session::CliSession;

@@ -33,7 +33,8 @@ impl SandboxMounts {
     /// Moves this process, which must have one thread, into the sandbox.
     pub(super) fn enter(mut self, data_dir: &DataDir) -> Result<()> {
         for dir in self.copy.directories() {
-            // A mount needs a target. Where this user cannot create it, neither can the services.
+            // A mount needs a target directory. Ignore errors: if this user cannot create it,
+            // neither can the services.
             let parent = dir.parent().map_or(Ok(()), fs::create_dir_all);
             let _ = parent.and_then(|()| DirBuilder::new().mode(0o700).create(&dir));
         }

@@ -1,5 +1,5 @@
-//! Keeps a test's copy of `data` for later tests in the same data directory, so that it matches the
-//! stored events.
+//! Keeps a test's copy of the services' `data` directories for later tests with the same
+//! `--data-dir`. The store keeps the events of earlier tests, and the data must match them.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
@@ -60,7 +60,8 @@ fn find_or_create(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
     }
     let cannot_create = || format!("cannot create {}", path.display());
     let create = |dir| DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    // Only its owner can enter a data directory, and a directory cannot be copied into itself.
+    // Keep the copy outside the daemon's data directory if services run as other users, which
+    // cannot enter it, or if the copy would lie inside a directory that is being copied.
     if copy.has_other_users() || copy.directories().iter().any(|dir| path.starts_with(dir)) {
         let outside = temporary_directory("synod-test-")?;
         path.parent().map_or(Ok(()), create).with_context(cannot_create)?;

@@ -34,7 +34,8 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
     let referenced_variables = caller_env::referenced_variables(&app);
     // Without a store, no daemon has run here yet.
     let mut plan = if StoreChoice::may_have_state(data_dir)? {
-        // Omit stale builds, since rebuilding may produce the same output.
+        // Omit the digests of stale builds: only rebuilding would show whether their output
+        // changes.
         let mut builds = builds::digests(&app)?;
         builds.retain(|name, _| stale_builds.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
@@ -90,7 +91,7 @@ async fn plan_from_store(session: &CliSession, request: ApplyRequest) -> Result<
         let environments = EnvironmentStore::new(session.data_dir.path());
         jobs = jobs.with_caller(Arc::new(environments.caller(&handle.node, environment)?));
     }
-    // Planning never reads the clock.
+    // A constant clock suffices, because planning never reads it.
     let keyspaces = AppKeyspaces::new(handle.store.clone());
     let subscriptions = Subscriptions::new(handle.store.clone(), keyspaces, Arc::new(|| 0));
     let sagas = Sagas::new(handle.store.clone(), Arc::new(|| 0));

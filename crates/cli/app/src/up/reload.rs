@@ -253,7 +253,8 @@ impl<'a> AppReloader<'a> {
                 let hint = if is_gone { "" } else { "\nthe app keeps running unchanged" };
                 terminal.error(&format!("{label} {error:#}{hint}"));
                 if kind_of(&error) == FailureKind::Unreachable {
-                    // Restore the old contents, so that the next scan retries the change.
+                    // Restore the remembered config contents, so that the next scan finds the
+                    // change again and retries it.
                     self.config = previous;
                     return Ok(self.wait_for_daemon(interrupts).await);
                 }

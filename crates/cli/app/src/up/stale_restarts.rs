@@ -1,10 +1,10 @@
-//! Restarts services that picked up temporary edits when they crashed.
+//! Restarts services that look unchanged to the daemon but may run stale code.
 //!
-//! An instance runs the sources that the last `up` recorded, but after a crash its replacement
-//! reads the current files. If a file is then reverted, as when switching branches and back, its
-//! digest hides the difference. A file written after the replacement started therefore counts as
-//! changed, unless the agent verified at that start that the sources matched. Tasks whose data is
-//! [lost](crate::lost_data) run again too.
+//! The daemon compares source digests with those of the last `synod up`. After a crash, however,
+//! the new instance reads the files that are on disk at that moment. If an edit is reverted later,
+//! as when switching branches and back, the digests match although the instance runs the edit. A
+//! file written after such a restart therefore counts as changed, unless the agent verified at the
+//! restart that the sources matched. Tasks whose data is [lost](crate::lost_data) run again too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +17,8 @@ use synod_spec::{App, Service};
 
 use crate::lost_data::lost_data_owner;
 
-/// Marks the affected services for restart if `plan` leaves them unchanged. Returns their names.
+/// Marks services that `plan` leaves unchanged for restart, if they may run stale code or depend on
+/// lost data. Returns their names.
 pub(super) async fn plan_restarts(
     client: &AdminClient,
     app: &App,
@@ -57,7 +58,8 @@ pub(super) async fn plan_restarts(
     Ok(marked_services)
 }
 
-/// Marks the affected services in `plan` and restarts them. Ignores lost data.
+/// Restarts the services that may run stale code, and marks them in `plan`. Does not check for lost
+/// data.
 pub(super) async fn restart_stale(
     client: &AdminClient,
     app: &App,

@@ -62,7 +62,8 @@ async fn send_with_fallbacks(
             // A daemon of the first release passes its own environment to instances.
             request.caller_env = None;
         } else if is_unknown_field("on_save") && request.apply.on_save {
-            // Such a daemon restarts stopped services on each save.
+            // A daemon without `on_save` still applies the change, but also restarts stopped
+            // services.
             request.apply.on_save = false;
         } else if is_unknown_field("sources") && !request.apply.sources.is_empty() {
             session.terminal.info(

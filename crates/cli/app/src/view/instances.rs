@@ -54,7 +54,8 @@ fn is_stuck(row: &InstanceRow) -> bool {
     row.failures > 0 || row.state == "unready" || row.state == "starting" && is_slow
 }
 
-/// `keeps_full_reason` selects the instances whose reason is never truncated.
+/// Builds the instance table. `keeps_full_reason` selects the instances whose reason is never
+/// truncated.
 fn build_table<'a>(
     rows: impl IntoIterator<Item = &'a InstanceRow>,
     name: impl Fn(&InstanceRow) -> String,

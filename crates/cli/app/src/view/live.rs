@@ -140,7 +140,8 @@ impl LiveDisplay {
 }
 
 fn format_change(row: &InstanceRow) -> String {
-    // Most starts are quick. The waiting command explains slow ones.
+    // Omit the reason while an instance starts. Most starts are quick, and `AppWatcher` reports
+    // slow ones.
     let reason = row.reason.as_ref().filter(|_| row.state != "starting");
     let reason = reason.map(|reason| format!(": {}", printable(reason, false)));
     format!("{}/{} {}{}", row.app, row.id, row.state, reason.unwrap_or_default())
