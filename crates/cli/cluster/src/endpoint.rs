@@ -63,8 +63,9 @@ impl EndpointArgs {
         self.endpoint.is_some()
     }
 
-    /// Returns a client for the members in `--endpoint`. Defaults to the process on the data
-    /// directory, and falls back to the members that its daemon has learned.
+    /// Returns a client for the members in `--endpoint`. Without that flag, it contacts the daemon
+    /// or member that runs on the data directory, and falls back to the cluster members that the
+    /// daemon has discovered.
     pub(crate) fn client(&self, session: &CliSession) -> Result<AdminClient> {
         let mut explicit = self.explicit_urls().map(|url| self.explicit_client(url, session));
         let Some(first) = explicit.next() else {

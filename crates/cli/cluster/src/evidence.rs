@@ -168,7 +168,8 @@ pub(crate) fn list_json(cluster_status: &PbftClusterStatus) -> Value {
     verified_evidence(cluster_status).into_iter().map(entry).collect()
 }
 
-/// Returns the valid evidence with each culprit, oldest first.
+/// Returns the valid evidence, oldest first, each with the member that signed the conflicting
+/// votes.
 fn verified_evidence(cluster_status: &PbftClusterStatus) -> Vec<(&RosterMember, &Evidence)> {
     let all = cluster_status.evidence.iter();
     let mut all: Vec<_> = all

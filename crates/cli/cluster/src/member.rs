@@ -351,7 +351,8 @@ fn print_table(
 
 fn display_name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {
     match &*member.name {
-        // Recording a name requires a quorum.
+        // A member publishes its name through consensus, so without a leader even a running member
+        // may have none.
         "" if status.leader.is_none() => "(not known yet)",
         "" => "(not started)",
         name => name,

@@ -126,7 +126,7 @@ async fn get(session: &CliSession, args: &ReceiptGetArgs, roster: &RosterFile) -
     Ok(receipt?)
 }
 
-/// Fetches a receipt from a Raft store. Fails with `not_pbft` if the store runs PBFT after all.
+/// Fetches a receipt from a Raft store. Fails with `pbft_error` if the store runs PBFT after all.
 async fn get_under_raft(
     args: &ReceiptGetArgs,
     roster: &RosterFile,

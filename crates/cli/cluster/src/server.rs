@@ -189,7 +189,7 @@ enum ConsensusArg {
 }
 
 impl ServerArgs {
-    /// Returns the member's PBFT identity, or `None` under Raft.
+    /// Returns the member's PBFT configuration, or `None` under Raft.
     fn pbft_config(&self) -> Result<Option<PbftServerConfig>, Failure> {
         let overrides = ListenOverrides {
             peer: self.listen_peer.as_deref(),
@@ -213,7 +213,7 @@ impl ServerArgs {
         }
     }
 
-    /// Builds the member's configuration. Under PBFT, `party` provides the native and peer
+    /// Builds the member's configuration. Under PBFT, `pbft_config` provides the native and peer
     /// listeners.
     fn config(
         &self,

@@ -1,4 +1,5 @@
-//! The members that signed a response, and those that signed a conflicting one.
+//! The PBFT members that signed a response, and the dissenters: members that signed a conflicting
+//! one.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,7 @@ impl ResponseSigners {
         self.dissenters.extend(page.dissenters);
     }
 
-    /// Adds members that were caught lying in other responses.
+    /// Adds members that signed conflicting responses to other requests.
     pub(crate) fn add_dissenters(&mut self, faulty_members: Vec<String>) {
         self.dissenters.extend(faulty_members);
     }

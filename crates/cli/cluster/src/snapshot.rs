@@ -205,7 +205,8 @@ fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec
     let skip = match skip {
         Some(skip) => skip,
         None if members == 1 => clock_skip,
-        // Each member is restored at a different time, and all must get the same state.
+        // The count cannot depend on the clock here: members are restored at different times, and
+        // all must get the same state.
         None => {
             warnings.push(format!(
                 "if another cluster was restored or forced from the same store, this one may reuse \

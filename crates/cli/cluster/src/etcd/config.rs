@@ -174,7 +174,7 @@ fn limits(flags: &EtcdFlags) -> Result<EtcdLimits, Failure> {
 }
 
 fn txn_ops_max(flags: &EtcdFlags) -> Result<Option<usize>, Failure> {
-    // Reserve a few operations, which the front adds to transactions.
+    // Reserve a few operations, which the etcd front adds to a client's transaction.
     let max = synod_keyspace::OPS_MAX - 16;
     let flag = "max-txn-ops";
     match flags.number(flag)? {

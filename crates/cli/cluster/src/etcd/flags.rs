@@ -350,7 +350,8 @@ mod tests {
         assert_eq!(flags.ignored, ["ETCD_VERSION: unknown variable"]);
     }
 
-    /// E16, etcd GHSA-3wh4-j44w-pg92: revocation lists were ignored if HTTP had its own port.
+    /// Guards against etcd's GHSA-3wh4-j44w-pg92 (E16), where revocation lists were silently
+    /// ignored if HTTP had its own port.
     #[test]
     fn rejects_unsafe_and_malformed_flags() {
         for (arg, part) in [

@@ -14,8 +14,8 @@ use synod_store::{
 use crate::pbft_args::store_failure;
 use crate::signers::ResponseSigners;
 
-/// The extra time to wait for the remaining members. A liar is detected only if its response
-/// arrives.
+/// The time to keep waiting for the remaining members once f + 1 agree. A Byzantine member is
+/// detected only if its conflicting response arrives.
 const LATE_RESPONSE_WAIT: Duration = Duration::from_millis(100);
 
 /// The initial page size, which is reduced if a response would be too large.

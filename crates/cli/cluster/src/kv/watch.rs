@@ -1,4 +1,5 @@
-//! `synod kv watch`. Polls for changes, because only ordered requests get signed responses.
+//! `synod kv watch`. Polls for changes, because members sign responses only to requests that go
+//! through consensus.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::bytes;
 use crate::pbft_args::{describe_error, store_failure};
 use crate::signers::ResponseSigners;
 
-/// The delay after an empty poll. Unrelated keys may change constantly, and each poll costs the
-/// cluster a batch.
+/// The delay after an empty poll. Writes to unrelated keys also trigger polls, and each poll costs
+/// the cluster a consensus round.
 const IDLE_DELAY: Duration = Duration::from_millis(100);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! Submits one operator's endorsement of a roster change.
+//! Submits one operator's endorsement (signed approval) of a roster change. The change takes effect
+//! once a quorum of members has endorsed the same next roster.
 
 use anyhow::Result;
 use serde_json::json;
@@ -27,7 +28,8 @@ pub(super) async fn run(
 ) -> Result<Exit> {
     let cluster_status = require_weak_quorum(args.roster.query_members().await?)?;
     let next = change.next_roster(&cluster_status.epochs)?;
-    // Check this before the signing key, which the change may have retired.
+    // Check whether the change is already in force before validating the signing key, which the
+    // change may have retired.
     let (outcome, notes) = match next == cluster_status.epochs.current().roster {
         true => (EndorseOutcome::AlreadyInForce, Vec::new()),
         false => {
@@ -66,7 +68,7 @@ fn signer_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str,
 }
 
 /// Fails if `next` would lack a quorum, since the change could then never be reverted. Counts only
-/// members that already run as `next` lists them.
+/// members that already run with the key and addresses that `next` gives them.
 fn check_quorum(cluster_status: &PbftClusterStatus, next: &Roster) -> Result<(), Failure> {
     let current = &cluster_status.epochs.current().roster;
     let unavailable_reason = |member: &RosterMember| {
