@@ -121,7 +121,7 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
         }
         EventCommand::Clear { yes } => {
             let app = &target.app;
-            // The daemon refuses to clear a running app.
+            // Skip the warning for a running app, because the daemon refuses to clear it.
             if !target.is_running
                 && let Some(warning) = pending::format_warning(
                     app,

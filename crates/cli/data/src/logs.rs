@@ -141,7 +141,8 @@ async fn print_logs(
         client.map(|client| LogRecordPoller::new(client, reader.clone(), query.clone()));
     let LogFilter { text, trace, .. } = query.filter.clone();
     let mut trace_filter = trace.as_ref().map(|trace| TraceLineFilter::new(trace, text.as_deref()));
-    // Without records, the reader finds the tail by itself.
+    // The tail must be computed here only if there are records to merge or a trace filter.
+    // Otherwise `LogReader` applies `--tail`.
     let has_records = match &mut records {
         Some(records) => query.tail.is_none() || records.has_records().await,
         None => false,

@@ -322,7 +322,8 @@ async fn fetch_dead_letters(target: &TargetApp, name: &str) -> Result<Vec<DeadLe
     }
 }
 
-/// A failing event is not a dead letter yet, so this also names the command that applies to it.
+/// Prints that there are no dead letters. If a failing event blocks the subscription, also prints
+/// how to unblock it, since that event is not a dead letter yet.
 async fn report_no_dead_letters(session: &CliSession, target: &TargetApp, name: &str) {
     session.terminal.info(&format!("{name} has no dead letters"));
     // The subscription has no status while its app is down.
@@ -398,7 +399,8 @@ async fn resolve_dead_letters(
         let noun = if count == 1 { "event is" } else { "events are" };
         session.terminal.info(&format!("{count} {noun} {effect}"));
     }
-    // Another command may have resolved some of the dead letters meanwhile.
+    // Ignore `NotFound` if any request succeeded: another command may have resolved some dead
+    // letters meanwhile.
     last_error
         .filter(|error| count == 0 || kind_of(error) != FailureKind::NotFound)
         .map_or(Ok(()), Err)

@@ -77,7 +77,7 @@ impl TargetApp {
         Self { app: self.app.clone(), client: self.client.with_idempotency_key(key), ..*self }
     }
 
-    /// Returns the app's routes.
+    /// Returns a client for the app's API.
     pub(crate) fn api(&self) -> AppClient<'_> {
         self.client.app(&self.app)
     }

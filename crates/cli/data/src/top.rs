@@ -157,8 +157,8 @@ struct SampleInterval {
 impl SampleInterval {
     fn between(before: &UsageSnapshot, now: &UsageSnapshot) -> Self {
         let seconds = |from: u64, to: u64| to.saturating_sub(from).max(1) as f64 / 1e3;
-        // After an idle period `counted_ms` is stale, but the first sample misses at most the
-        // reporting lag.
+        // `counted_ms` advances only with traffic, so it is stale after an idle period. The counts
+        // then lag the sample by at most `REPORT_LAG_MS`.
         let counted_until_ms = before.counted_ms.max(before.at_ms.saturating_sub(REPORT_LAG_MS));
         Self {
             request_seconds: seconds(counted_until_ms, now.counted_ms),

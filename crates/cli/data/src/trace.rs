@@ -24,7 +24,8 @@ use scope::TraceScope;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A trace is printed when its root span arrives, which may be late, or this long after it ends.
+/// `--follow` prints a trace once its root span has arrived. Without a root span, it prints the
+/// trace this long after its end.
 const ROOT_SPAN_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Each poll searches the traces that started within this window.

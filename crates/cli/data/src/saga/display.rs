@@ -14,7 +14,7 @@ use super::json::compact;
 
 /// The maximum number of log lines shown for a saga.
 const LOG_LINES_MAX: usize = 30;
-/// Log lines are included for this long after a saga finishes.
+/// Log lines written up to this long after a saga has finished are still shown.
 const LOG_GRACE_MS: u64 = 1000;
 
 fn state_cell(state: &str) -> TableCell {

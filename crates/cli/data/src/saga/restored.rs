@@ -1,4 +1,5 @@
-//! `synod saga retry|undo|give-up --restored`: one decision for all sagas that wait after a restore.
+//! `synod saga retry|undo|give-up --restored`. A saga restored from a backup is paused until the
+//! user decides how it continues; this applies one decision to all such sagas.
 
 use anyhow::Result;
 use synod_api::SagaDecision;

@@ -1,5 +1,6 @@
-//! Fetches OpenTelemetry log records that were not also printed, for `synod logs`. An SDK's log
-//! handler often replaces the console handler.
+//! Fetches OpenTelemetry log records for `synod logs`, except those that duplicate an output line.
+//! An SDK's log handler often replaces the console handler, so these records may be a service's
+//! only logs.
 
 use std::collections::HashSet;
 use std::time::Duration;

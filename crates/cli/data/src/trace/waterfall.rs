@@ -57,7 +57,8 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
         let detail_row = |text: String| {
             ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
         };
-        // The subject rarely fits after an error message, so it gets its own row.
+        // A span's subject, such as its URL or SQL statement, rarely fits after an error message,
+        // so it gets its own row.
         if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
             table.add_row(detail_row(subject));
         }
