@@ -82,6 +82,8 @@ struct FaultCount {
     seeds: u64,
 }
 
+/// The first failure. `replay` is the command that replays the saved script; `replay_as_drawn`
+/// regenerates the unshrunk script from the seed.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct FailureView {
@@ -152,7 +154,8 @@ fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, FaultCount>
     for fault in &script.faults {
         *per_class.entry(FaultClass::from_fault(&fault.item).name()).or_default() += 1;
     }
-    // Rate-based classes have no fault events, but still count as used by the seed.
+    // Some classes, such as message loss, are a probability rather than scheduled faults. They
+    // still count as used by the seed.
     let used = synod_lab::FaultClasses::from_script(script);
     for class in FaultClass::ALL.into_iter().filter(|class| used.contains(*class)) {
         let count = faults.entry(class.name()).or_default();

@@ -1,4 +1,5 @@
-//! `synod lab scenario`.
+//! `synod lab scenario`: simulates the failures in a scenario file and prints their impact on
+//! clients.
 
 use std::fs;
 use std::path::PathBuf;

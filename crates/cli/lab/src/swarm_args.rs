@@ -1,4 +1,5 @@
-//! Command-line options for script generation.
+//! Command-line options that configure a [`Swarm`], which generates a simulation script from each
+//! seed.
 
 use std::ops::RangeInclusive;
 
