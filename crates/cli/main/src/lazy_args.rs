@@ -31,7 +31,7 @@ impl<T: FromArgMatches> FromArgMatches for LazyArgs<T> {
 impl<T: Args> Args for LazyArgs<T> {
     fn augment_args(command: Command) -> Command {
         command.defer(|command| {
-            // Keep the summary from the command list.
+            // `augment_args` overwrites the summary with the doc comment of `T`, so restore it.
             let about = command.get_about().cloned().unwrap_or_default();
             T::augment_args(command).about(about)
         })
