@@ -150,7 +150,8 @@ fn find_nearest() -> Option<PathBuf> {
     let depth = std::env::current_dir().map_or(0, |dir| dir.components().count());
     let candidate = |levels| std::iter::repeat_n("..", levels).collect::<PathBuf>().join(NAME);
     (0..depth).map(candidate).find(|file| {
-        // Any user can place a manifest in a shared parent directory such as /tmp.
+        // Any user can place a manifest in a shared parent directory such as /tmp, so trust it only
+        // if it belongs to root or to the working directory's owner.
         let is_trusted = file.as_path() == Path::new(NAME)
             || owner(file).is_some_and(|owner| owner == 0 || Some(owner) == cwd_owner);
         is_trusted && file.is_file()

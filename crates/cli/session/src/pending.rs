@@ -13,7 +13,7 @@ use tokio::time::timeout;
 /// A slow store must not keep an app from stopping.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Prints the work that waits while `app` is down.
+/// Warns about the unfinished work of `app`, which makes no progress until the next `synod up`.
 pub async fn warn_before_stop(client: &AdminClient, app: &str, terminal: &Terminal) {
     let request = client.app(app).show_pending_work();
     let response = timeout(TIMEOUT, request).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
