@@ -1,7 +1,7 @@
 //! Tables with aligned columns and no borders, so that text is easy to copy.
 //!
-//! Cells are coloured after they are measured. Table libraries need their own terminal stack for
-//! that, so none is used.
+//! Cells are measured before they are coloured, so escape codes do not affect the alignment. Table
+//! crates pull in a terminal library to do that, so none is used.
 
 use synod_correlate::printable;
 
@@ -67,7 +67,7 @@ impl<const N: usize> Table<N> {
             .header
             .map(|text| TableCell { never_truncate: true, ..TableCell::styled(text, Tone::Dim) });
         let widths = self.widths();
-        // Drop header cells that do not fit.
+        // Header cells that do not fit overflow to a second line, which `take(1)` drops.
         let header = render_row(&header, &widths, terminal, width).into_iter().take(1);
         let rows = self.rows.iter().flat_map(|row| render_row(row, &widths, terminal, width));
         header.chain(rows).collect()
