@@ -13,14 +13,15 @@ use tokio_rustls::TlsConnector;
 use crate::home::{CliOutput, WAIT_TIMEOUT, http_request_to};
 use crate::process_cluster::{FailoverClient, ProcessCluster};
 
-/// Kubelet restarts unresponsive members, and members that keep restarting never form a cluster.
+/// A member must respond to probes before it has a quorum. Otherwise kubelet keeps restarting it,
+/// and the cluster never forms.
 #[test]
 fn serves_probes_while_waiting_for_peers() {
     let mut cluster = ProcessCluster::empty();
     let [probes, clients] = [2381, 2379].map(|port| format!("{}:{port}", cluster.address("n1")));
     let probe = |path: &str| {
         let response = http_request_to("GET", &probes, &probes, path).ok()?;
-        // Both ports may be probed.
+        // The metrics port and the client port must report the same status.
         let other = http_request_to("GET", &clients, &clients, path).ok()?;
         (response.0 == other.0).then_some(response)
     };
@@ -48,7 +49,7 @@ fn serves_probes_while_waiting_for_peers() {
     assert!(probe("/metrics").unwrap().1.contains("etcd_server_has_leader 1"));
 }
 
-/// The operator can only pass etcd's flags.
+/// The hint must not suggest `synod server` flags, which a member that runs as `etcd` rejects.
 #[test]
 fn removed_member_hint_uses_etcd_flags() {
     let mut cluster = ProcessCluster::empty();
@@ -79,7 +80,7 @@ fn rejects_join_without_peers() {
     });
 }
 
-/// This is how etcd operators recover from a full store.
+/// Operators of etcd recover from a full store by restarting with a larger quota.
 #[test]
 fn restart_applies_new_quota() {
     let mut cluster = ProcessCluster::empty();
@@ -95,8 +96,8 @@ fn restart_applies_new_quota() {
     }
 }
 
-/// The store holds a single key. Only root may compact, so other users' clients would stall if the
-/// history filled the quota.
+/// The history of one overwritten key must not fill the quota. Only root may compact, so other
+/// users' clients could not recover.
 #[tokio::test(flavor = "multi_thread")]
 async fn overwrites_do_not_exhaust_quota() {
     let mut cluster = ProcessCluster::empty();
@@ -187,7 +188,7 @@ fn enables_tcp_keepalive() {
     });
 }
 
-/// Otherwise a user who only swaps the binary would get an empty store.
+/// Starting on etcd's data directory would give a user who only swaps the binary an empty store.
 #[test]
 fn rejects_etcd_data_dir() {
     let cluster = ProcessCluster::empty();

@@ -30,8 +30,8 @@ fn restore_args(cluster: &ProcessCluster, file: &str) -> Vec<String> {
         .to_vec()
 }
 
-/// Otherwise clients of the old cluster would skip changes at revisions that they have already
-/// seen.
+/// A restore must skip ahead and compact. If it reused revisions, clients of the old cluster would
+/// miss the changes made at them.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_compacts_old_revisions() {
     let mut cluster = ProcessCluster::new(1);

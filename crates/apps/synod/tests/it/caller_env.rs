@@ -58,8 +58,8 @@ fn list_files(directory: &Path) -> Vec<PathBuf> {
 /// Asserts that secrets appear only in the expected private files, and never in the store, a log or
 /// a command line.
 fn check_secrets(home: &TestHome) {
-    // The log is large, so search it with the standard library, which is optimized even in test
-    // builds.
+    // The store's log is large. `str::contains` is fast enough, because the standard library is
+    // optimized even in test builds.
     let has_secret = |path: &PathBuf| {
         fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET))
     };

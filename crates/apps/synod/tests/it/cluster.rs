@@ -210,7 +210,8 @@ async fn rejects_member_that_lost_its_disk() {
     }
 }
 
-/// Two of three members are a quorum, and would serve an empty store under the old cluster id.
+/// Two wiped members of three are a quorum. If they bootstrapped again, they would serve an empty
+/// store under the old cluster id.
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_majority_does_not_bootstrap_again() {
     let mut cluster = ProcessCluster::new(3);
@@ -260,7 +261,8 @@ async fn wiped_first_member_stops_on_peer_contact() {
     assert_eq!(found["key"], "value");
 }
 
-/// Waits until each of the three members has recorded all incarnations.
+/// Waits until each of the three members has recorded every member's incarnation (the identity of
+/// its data directory), so that it can detect a wiped peer.
 fn wait_for_incarnations(cluster: &ProcessCluster) {
     cluster.eventually("all", "all incarnations are recorded", || {
         let knows_all = |name: &String| {
@@ -279,7 +281,7 @@ fn lost_directory_message(id: &str) -> String {
     format!("the data directory of member {id} was lost or replaced")
 }
 
-/// Waits until member `name` logs that `lost` returned without its data.
+/// Waits until member `name` logs that the member `lost_id` returned without its data.
 fn wait_for_lost_directory_log(cluster: &ProcessCluster, name: &str, lost_id: &str) {
     let reason = lost_directory_message(lost_id);
     cluster.eventually(name, "the lost directory is logged", || {

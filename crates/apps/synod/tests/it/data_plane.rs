@@ -360,7 +360,8 @@ fn dead_instance_is_not_ready_after_reboot() {
     assert_eq!(home.get(HOST, "/").0, 200);
 }
 
-/// The gateway's revision is ahead of the restored store, so its watch would never fire.
+/// After a rollback, the gateway has seen a higher revision than the store has. A watch that
+/// resumed there would miss all changes.
 #[test]
 fn gateway_follows_rolled_back_store() {
     let home = start_echo_app();

@@ -1,4 +1,4 @@
-//! Members that have diverged from their cluster or lost their quorum.
+//! Tests members whose log has diverged from their cluster's, or that have lost their quorum.
 
 use std::fs;
 
@@ -22,8 +22,9 @@ fn status_field(cluster: &ProcessCluster, name: &str, field: &str) -> u64 {
     cluster.eventually(name, field, || cluster.status(name)?[field].as_u64())
 }
 
-/// Returns a cluster in which the stopped n1 has `owner = ann`, and n2 and n3 have other entries in its place.
-/// Returns `None` if an extra election prevented that.
+/// Makes two leaders share one term, by restarting n2 from an old copy of its directory. Afterwards
+/// the stopped n1 has `owner = ann`, and n2 and n3 have another entry at that log position. Returns
+/// `None` if an extra election prevented that.
 async fn try_to_diverge() -> Option<ProcessCluster> {
     let mut cluster = ProcessCluster::new(3);
     cluster.names().iter().for_each(|name| cluster.wait_for_log(name, READY_LOG_LINE));

@@ -75,7 +75,6 @@ fn ctrl_c_stops_the_app_cleanly() {
     home.expect_nothing_running();
 }
 
-/// Ignores SIGTERM.
 const IGNORES_SIGTERM_APP: &str = r#"
 app = "stubborn"
 [service.a]
@@ -105,7 +104,7 @@ fn down_warns_before_killing() {
     home.expect_nothing_running();
 }
 
-/// Runs a command in a terminal.
+/// A Python script that runs its arguments in a pseudo-terminal.
 const PTY_SCRIPT: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
 
 #[test]

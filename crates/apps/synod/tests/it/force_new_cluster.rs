@@ -31,7 +31,8 @@ pub(crate) async fn count_keys(cluster: &ProcessCluster, name: &str) -> usize {
     FailoverClient::new(&[cluster.client_url(name)]).values("key-").await.len()
 }
 
-/// Three members with 20 keys in a snapshot and 20 more in the log. All are killed, and only n1's directory is left.
+/// Returns a three-member cluster with 20 keys in a snapshot and 20 more in the log. All members
+/// are killed, and only n1's directory is left.
 pub(crate) async fn with_one_survivor() -> ProcessCluster {
     let mut cluster = ProcessCluster::new(3);
     put_keys(&cluster, "n1", 0..20).await;
@@ -120,7 +121,8 @@ async fn forces_new_cluster_only_once() {
     let status: Value = serde_json::from_str(&status.stdout()).expect("JSON");
     assert!(status["keyspaces"][0]["revision"].as_u64() > Some(1 << 40), "{status}");
 
-    // The flag may be left in a unit file while the cluster grows.
+    // Repeating the flag must have no effect, because it may stay in a systemd unit while the
+    // cluster grows.
     let forced_cluster_id = cluster_id(&cluster, "n1");
     cluster.start("n2", &["--join", &cluster.peer_url("n1")]);
     cluster.wait_until_ready("n2");
@@ -140,7 +142,7 @@ async fn forces_new_cluster_only_once() {
     assert_eq!(count_keys(&cluster, "n1").await, 40);
 }
 
-/// E17, etcd #20071: the old members remained in the membership.
+/// Guards against etcd #20071 (E17), where the old members remained in the membership.
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_mode_leaves_one_member() {
     let mut cluster = with_one_survivor().await;
@@ -244,7 +246,8 @@ fn rejected_without_data_or_under_pbft() {
     }
 }
 
-/// An ordinary start refuses this directory.
+/// A normal start rejects a corrupt log. `--force-new-cluster` keeps the entries before the
+/// corruption.
 #[tokio::test(flavor = "multi_thread")]
 async fn applies_log_up_to_corruption() {
     let mut cluster = ProcessCluster::new(1);
@@ -295,7 +298,8 @@ async fn keeps_or_recreates_ca() {
     }
 }
 
-/// Recreates the state after each rename, and starts the member without the flag.
+/// `--force-new-cluster` swaps in the new store with several renames. This simulates a crash after
+/// each one, and checks that a start without the flag finishes the swap.
 #[tokio::test(flavor = "multi_thread")]
 async fn completes_after_crash() {
     let mut cluster = ProcessCluster::empty();

@@ -16,7 +16,7 @@ const LOAD: &str = "python3 ledger.py load";
 const SYNOD: &str = env!("CARGO_BIN_EXE_synod");
 const REHEARSE: [&str; 5] = ["rehearse", "--faults", "send-twice", "--seed", "2"];
 
-/// Creates an app with real data, whose manifest continues with `rest`.
+/// Creates an app with real data. `manifest_suffix` is appended to its manifest.
 fn shop_app(manifest_suffix: &str) -> TestHome {
     let home = TestHome::new();
     home.manifest("app.toml", &format!("{BASE_MANIFEST}{manifest_suffix}"));
@@ -142,7 +142,8 @@ fn second_data_dir_does_not_affect_real_app() {
     assert_eq!(home.instance("db"), before);
     expect_untouched(&home, "data/ledger");
 
-    // This directory now has the real app's events, which must not be delivered to a copy.
+    // The real app has now run on this data directory. Its events must not be delivered to a copy,
+    // so the test uses the real data.
     home.run(["down"]).expect_code(0);
     let output = test(&[], "grep order data/ledger");
     output.expect_code(0);

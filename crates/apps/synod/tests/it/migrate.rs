@@ -159,7 +159,8 @@ async fn migrates_under_write_load() {
     let (mut old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(3));
     let (mut source, mut target) =
         (KvLeaseClient::connect(&old_cluster), KvLeaseClient::connect(&new_cluster));
-    // The lock queue's creation order differs from its key order.
+    // Lock waiters queue by creation revision, so the migration must keep that order. Make it
+    // differ from the key order.
     for lease in [0x7c, 0x7b, 0x7a] {
         source.grant(lease).await;
         source.put(format!("lock/{lease:x}"), lease).await;

@@ -116,7 +116,8 @@ async fn applies_quota_retention_and_metrics_flags() {
     let mut reader = KvClient::new(url.connect_lazy());
     let old = RangeRequest { key: b"key".to_vec().into(), revision: 2, ..RangeRequest::default() };
     let compacted = async {
-        // By default ten thousand revisions are kept.
+        // The default retention is 10,000 revisions, so a compaction within 2000 writes proves that
+        // `--retention` applies.
         for _ in 0..2000 {
             client.put("key", "value").await;
             if let Err(status) = reader.range(old.clone()).await {

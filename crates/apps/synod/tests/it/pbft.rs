@@ -104,7 +104,8 @@ fn wiped_member_warns_of_key_reuse() {
             (applied(name)? >= applied("n1")?).then_some(())
         });
     };
-    // A view change can replace the certificates that n4 has signed, and then nothing proves the reuse.
+    // Try several times: a view change can replace the certificates that n4 has signed, and then
+    // nothing proves that its key has voted before.
     let is_reported = (0..5).any(|_| {
         // Without n3, every certificate needs the signature of n4.
         pbft.cluster.kill("n3");

@@ -18,7 +18,8 @@ ports.http = "auto"
 steps = [{ name = "pay", call = "pay:/", undo = "pay:/" }, { name = "boss", approval = "Ok?" }]
 "#;
 
-/// The service responds with 404 at this path, and the saga's event never comes.
+/// Subscriptions and a saga that get stuck: the service responds with 404 at `/env/UNSET`, and the
+/// event `arrived` is never published.
 const STUCK_WORK_SECTIONS: &str = r#"
 [subscription.orders]
 on = "order"
@@ -113,7 +114,8 @@ fn reports_stuck_work_in_cli_console_and_metrics() {
         "shop has a saga that is stuck",
     ];
     home.run_until_stderr(&["ps"], &findings);
-    // The lag counts the saga's own event until the subscription has read it.
+    // Poll, because the lag is too high until the subscription has read past the event that the
+    // saga publishes.
     wait_for(|| run_ok(&home, "why"), &findings);
     assert_contains(&run_ok(&home, "why shop"), &findings);
     assert_contains(&run_ok(&home, "why web"), &findings[..3]);

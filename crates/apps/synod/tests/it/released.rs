@@ -1,4 +1,5 @@
-//! Reads the golden files of release 0.2.0, in `testdata/released/0.2.0`.
+//! Tests that this build reads the data of release 0.2.0 and gives compatible responses. The golden
+//! files are in `testdata/released/0.2.0`.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -19,7 +20,9 @@ const TEXT_FIELDS: [&str; 5] = ["action", "detail", "reason", "title", "why"];
 /// Fields whose values programs match on.
 const CODE_FIELDS: [&str; 4] = ["code", "duplicate", "state", "type"];
 
-/// One line of `transcript.jsonl`: a command or a request, and its result.
+/// One line of `transcript.jsonl`: a command or a request, and its result. `key` is the idempotency
+/// key. If `stored` is set, the response comes from the golden data, so its values must match as
+/// well as its types.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct TranscriptEntry {
@@ -36,7 +39,8 @@ fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released/0.2.0").join(name)
 }
 
-/// Copies a golden directory, and pads each log with the zeros that are not committed.
+/// Copies a golden directory, and pads each log segment to its full size. The trailing zeros are
+/// not checked into git.
 pub(crate) fn copy_golden(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().flatten() {
@@ -136,7 +140,7 @@ fn console_keeps_sessions_and_versions() {
 fn reads_all_telemetry() {
     let directory = tempfile::tempdir().unwrap();
     copy_golden(&golden("data/telemetry"), directory.path());
-    // A daemon would delete these files because of their age.
+    // Disable retention, which would delete the golden files because of their age.
     let options = TelemetryOptions {
         age_max: Duration::MAX,
         free_bytes_min: 0,

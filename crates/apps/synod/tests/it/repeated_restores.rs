@@ -1,4 +1,4 @@
-//! Event positions, duplicates and sagas across repeated restores.
+//! Tests event positions, duplicate detection and sagas across repeated restores.
 
 use serde_json::{Value, json};
 

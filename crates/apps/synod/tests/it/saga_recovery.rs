@@ -1,4 +1,4 @@
-//! Sagas after `synod snapshot restore`.
+//! Tests sagas after `synod snapshot restore`.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

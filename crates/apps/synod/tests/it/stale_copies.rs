@@ -1,4 +1,8 @@
 //! Tests members whose data directories are stale copies, moved, cloned or corrupt.
+//!
+//! A member that runs from an old copy has forgotten writes that it acknowledged. Two files detect
+//! this: the directory's fingerprint (`birthmark`) shows that it was copied, and each peer saves
+//! the progress that it has seen from the others (`notes`).
 
 use std::fs;
 use std::path::Path;
@@ -23,8 +27,8 @@ fn restore_dir(cluster: &ProcessCluster, name: &str, source: &Path) {
     copy_dir(source, &cluster.data_dir(name));
 }
 
-/// Makes a restored directory look like a disk image, by keeping the original fingerprint file that
-/// would reveal a copy.
+/// Makes a restored directory look like a disk image. It puts back the original fingerprint file,
+/// so that the member cannot detect that it runs from a copy.
 fn keep_fingerprint(cluster: &ProcessCluster, name: &str) {
     let fingerprint = |name: &str| cluster.path(name).join("store/birthmark");
     fs::rename(fingerprint(&format!("{name}-before")), fingerprint(name)).expect("rename path");
@@ -53,7 +57,8 @@ async fn count_keys(cluster: &ProcessCluster, name: &str) -> usize {
     client.values("key-").await.len()
 }
 
-/// n1 and n2 run, and have acknowledged 20 keys. The stopped n3 lacks them, and so does `old`, a copy of n2.
+/// Returns a cluster in which n1 and n2 run and have acknowledged 20 keys. The stopped n3 lacks the
+/// keys, and so does the directory `old`, a copy of n2.
 async fn cluster_with_stale_copy() -> ProcessCluster {
     let mut cluster = ProcessCluster::new(3);
     cluster.converge();
@@ -99,7 +104,8 @@ async fn stale_copy_waits_for_all_voters_and_is_rejected() {
     restore_dir(&cluster, "n2", &cluster.path("old"));
     cluster.start("n2", &[]);
     cluster.start("n3", &[]);
-    // By the second warning n3 has reported, and the two would otherwise have elected a leader.
+    // Wait until n2 waits only for n1. By then it is in contact with n3, and the two could have
+    // elected a leader.
     cluster.wait_for_log("n2", &format!("{WAITING_CODE} waits_for=\"{n1_id}\""));
     for name in ["n2", "n3"] {
         assert!(cluster.status(name).expect("the member responds")["leader"].is_null(), "{name}");
@@ -142,7 +148,8 @@ async fn stale_image_is_rejected_by_relayed_progress() {
     assert!(!cluster.logs("n2").contains(WAITING_CODE));
 }
 
-/// The last second of peer progress can be lost in a crash. Here all of it is.
+/// A crash can lose the last second of saved peer progress, so a stale copy may go undetected. This
+/// test deletes all of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn undetected_stale_copy_elects_only_up_to_date_member() {
     let mut cluster = cluster_with_stale_copy().await;
@@ -177,7 +184,8 @@ async fn moved_directory_resumes_after_reports_or_flag() {
     cluster.start("n3", &[]);
     assert_eq!(count_keys(&cluster, "n3").await, 5);
     cluster.wait_for_log("n3", "the member takes part");
-    // Each directory is the original from now on.
+    // The moved directories no longer count as copies, so a quorum starts without waiting for all
+    // voters.
     cluster.converge();
     for name in cluster.names() {
         cluster.stop(&name);

@@ -1,4 +1,4 @@
-//! Two daemons that share one store.
+//! Tests two daemons that share one store.
 
 use crate::home::TestHome;
 use crate::process_cluster::ProcessCluster;

@@ -53,8 +53,9 @@ async fn member_without_quorum_lists_missing_peers() {
     let put = PutRequest { key: b"key".to_vec().into(), ..PutRequest::default() };
     let put = tokio::spawn(async move { early_client.put(put).await.map(drop) });
     let address = format!("{}:2379", cluster.address("n1"));
-    // Only the front rejects the missing body, so a 415 proves that the request reached it. Retry
-    // on 503: on a busy machine, the quorum can take longer than a request waits.
+    // Only the admin API's handler rejects the missing body, so a 415 proves that the request was
+    // served. Retry on 503: on a busy machine, the quorum can take longer to form than a request
+    // waits.
     let addition = std::thread::spawn(move || {
         let mut send = || http_request_to("POST", &address, &address, "/v1/members");
         std::iter::repeat_with(&mut send).find(|response| !matches!(response, Ok((503, _))))
@@ -71,7 +72,8 @@ async fn member_without_quorum_lists_missing_peers() {
     cluster.synod("n1", &["doctor"]).expect_code(0);
 }
 
-/// gRPC clients offer only HTTP/2, and must wait for a quorum.
+/// Before it has a quorum, a member prefers HTTP/1.1, so that probes get a response. gRPC clients
+/// offer only HTTP/2, and must wait for the quorum.
 #[tokio::test(flavor = "multi_thread")]
 async fn alpn_separates_probes_from_grpc_clients() {
     let mut cluster = ProcessCluster::empty();

@@ -52,7 +52,7 @@ fn subscriber_manifest(name: &str) -> String {
     )
 }
 
-/// A shop whose services listen to orders.
+/// A shop whose services subscribe to orders.
 pub(super) struct OrderShop {
     pub(super) home: TestHome,
     subscribers: &'static [&'static str],
@@ -108,8 +108,8 @@ impl OrderShop {
         self.home.process_with(args).into_iter().for_each(|pid| kill(pid, "KILL"));
     }
 
-    /// Waits until every listener has every order. Asserts that each order was applied once and in
-    /// order, and is stored once.
+    /// Waits until every subscriber has every order. Asserts that each order was applied once and
+    /// in order, and is stored once.
     pub(super) fn check(&self) {
         self.subscribers.iter().for_each(|name| self.check_directory(name));
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -124,7 +124,7 @@ impl OrderShop {
         assert_eq!(end["position"], self.order_count, "each order is there once: {end}");
     }
 
-    /// Rebuilds a listener's read model, and asserts that it has the same orders.
+    /// Rebuilds a subscriber's read model, and asserts that it has the same orders.
     pub(super) fn check_rebuilt(&self, name: &str) {
         self.home.run(["projection", "rebuild", name, "--wait"]).expect_code(0);
         self.check_directory(&format!("{name}.1"));

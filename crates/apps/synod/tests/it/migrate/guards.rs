@@ -101,7 +101,7 @@ async fn keeps_other_clients_writes_to_target() {
     let mut migration = MigrateProcess::start(&old_cluster, &new_cluster, &["--follow"]);
     migration.wait_for("is in sync");
     target.put("other".into(), 0).await;
-    // Revoking a lease on the target forces a full copy, which finds the foreign key.
+    // Revoking a lease on the target forces a full copy, which finds the other client's key.
     source.grant(0x77).await;
     source.put("leased".into(), 0x77).await;
     while target.content().await.0.len() < 3 {
@@ -146,7 +146,8 @@ async fn reports_conflicting_writes() {
     assert_eq!(target.value("shared").await.as_deref(), Some("last"));
 }
 
-/// After the cutover, a lease is renewed only on the target, so it expires on the source.
+/// After the cutover, a lease is renewed only on the target, so it expires on the source. An older
+/// migration that kept following would then release its lock on the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn superseded_migration_stops_without_releasing_locks() {
     let (old_cluster, new_cluster) = (ProcessCluster::new(1), ProcessCluster::new(1));
