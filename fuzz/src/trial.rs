@@ -41,8 +41,8 @@ pub(crate) fn try_input(target: &FuzzTarget, bytes: &[u8]) -> Result<(), String>
     Ok(())
 }
 
-/// Exits the process if a decoder hangs. Also writes the current round to the `trail` file, because
-/// allocation failures and stack overflows cannot be caught.
+/// Exits the process if a decoder hangs. Also writes the current round to `round_file` (`--trail`),
+/// because allocation failures and stack overflows cannot be caught.
 pub(crate) struct FuzzWatchdog {
     seed: u64,
     round: Arc<Mutex<Option<FuzzRound>>>,
