@@ -32,7 +32,8 @@ pub(crate) struct BuildTimeOptions {
 pub(crate) fn run(root: &Path, options: &BuildTimeOptions) -> anyhow::Result<()> {
     let target = prepare_target_dir(root, options)?;
     let log = tempfile::NamedTempFile::new()?;
-    // A copy keeps working if xtask is rebuilt during the measurement.
+    // Use a copy of xtask as the wrapper, so that it keeps working if xtask is rebuilt during the
+    // measurement.
     let wrapper = target.join("build-time-wrapper");
     fs::copy(env::current_exe()?, &wrapper)?;
     let mut build = cargo::command();
@@ -42,7 +43,8 @@ pub(crate) fn run(root: &Path, options: &BuildTimeOptions) -> anyhow::Result<()>
     }
     build.env("RUSTC_WRAPPER", &wrapper).env(LOG_VARIABLE, log.path()).current_dir(root);
 
-    // `cargo xtask` replaces cargo's process, so the counter already includes the build of xtask.
+    // Take a baseline: `cargo xtask` execs this program, so the children's CPU time already
+    // includes the build of xtask.
     let (started, cpu_before) = (Instant::now(), children_cpu_seconds()?);
     ensure!(build.status().context("failed to start cargo")?.success(), "the build failed");
     let (cpu, wall) = (children_cpu_seconds()? - cpu_before, started.elapsed().as_secs_f64());

@@ -17,12 +17,12 @@ impl PrivateDaemon {
         Ok(Self { synod: std::path::absolute(synod)?, dir: std::path::absolute(dir)? })
     }
 
-    /// The parent of the data directory and of each app's directory.
+    /// Returns the parent of the data directory and of each app's directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The variables that direct a `synod` command to this daemon.
+    /// Returns the variables that direct a `synod` command to this daemon.
     pub(crate) fn env(&self) -> [(&'static str, PathBuf); 2] {
         [("SYNOD_DATA_DIR", self.dir.join("data")), ("SYNOD_GATEWAY_PORT", "0".into())]
     }

@@ -16,7 +16,8 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<CheckOutcome> {
         )
     };
     let mut found = BTreeSet::new();
-    // Macros and build scripts have their own feature sets, which could hide a difference in the program's.
+    // Compare with and without proc macros and build scripts. They get separate feature sets, which
+    // could hide a difference in the binary's own dependencies.
     for edges in ["--edges=normal,no-proc-macro", "--edges=normal,build"] {
         found.extend(differences(&tree(&[edges])?, &tree(&[edges, "--edges=dev", "--workspace"])?));
     }
@@ -26,7 +27,8 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<CheckOutcome> {
     Ok(CheckOutcome::passed_if(found.is_empty()))
 }
 
-/// Describes each build in the tree `run` that the tree `test` does not reuse.
+/// Describes each crate build in `run_tree` that `test_tree` does not reuse. Both are output of
+/// `cargo tree`.
 fn differences(run_tree: &str, test_tree: &str) -> Vec<String> {
     let test_tree = builds(test_tree);
     let describe = |(package, features): &(&str, BTreeSet<&str>)| {

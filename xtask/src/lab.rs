@@ -1,4 +1,5 @@
-//! Runs the simulator's suites: seed sweeps over the production cores, and mutants.
+//! Runs the simulator's suites: ranges of seeds on the production code, and mutants (known bugs
+//! that a special build inserts, and that the simulator must detect).
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -29,7 +30,8 @@ pub(crate) fn run_all_seeds(root: &Path) -> anyhow::Result<bool> {
     run_seeds(root, &build::lab_in(root, &cargo::target_dir(root), "seeds")?, 100)
 }
 
-/// Runs the first quarter of the seeds. It reuses the build of [`replay_mutant_kills`], with every bug switched off.
+/// Runs the first quarter of the seeds. It reuses the build of [`replay_mutant_kills`], with every
+/// bug switched off.
 pub(crate) fn run_first_seeds(root: &Path) -> anyhow::Result<bool> {
     run_seeds(root, &overlay_build::build_lab_program(root, "seeds")?, 25)
 }
@@ -39,7 +41,8 @@ fn run_seeds(root: &Path, program: &Path, percent: u32) -> anyhow::Result<bool> 
     run(&mut Command::new(program), root, &SEEDS.map(sweep))
 }
 
-/// Replays the kill matrix: each pinned kill must fail with its bug and pass without.
+/// Replays the recorded run that detects (kills) each mutant. The run must fail with the bug and
+/// pass without it.
 pub(crate) fn replay_mutant_kills(root: &Path) -> anyhow::Result<bool> {
     run(
         &mut Command::new(overlay_build::build_lab_program(root, "mutants")?),
@@ -48,7 +51,8 @@ pub(crate) fn replay_mutant_kills(root: &Path) -> anyhow::Result<bool> {
     )
 }
 
-/// Runs the command that hunts known bugs, with the arguments given.
+/// Runs the `mutants` program with `arguments`. By default it searches for seeds that detect each
+/// known bug.
 pub(crate) fn run_mutants(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     let hunt = [OsString::from("hunt")];
     let arguments = if arguments.is_empty() { &hunt } else { arguments };

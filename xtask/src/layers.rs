@@ -1,7 +1,9 @@
 //! Checks the dependencies between crates, and between the top-level modules of each crate.
 //!
-//! [`LayerRules`] holds the rules of `docs/internals/layers.md`, [`Package`] holds cargo's
-//! metadata, and [`violations`] compares the two.
+//! Each crate belongs to a floor (a folder under `crates/`). Dependencies must point to a lower
+//! floor, or be listed as an edge within the floor. [`LayerRules`] holds the rules of
+//! `docs/internals/layers.md`, [`Package`] holds cargo's metadata, and [`violations`] compares the
+//! two.
 
 mod cycles;
 mod imports;

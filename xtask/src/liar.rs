@@ -1,4 +1,5 @@
-//! Checks that a four-member PBFT store tolerates and identifies one Byzantine member.
+//! `cargo xtask liar`: checks that a four-member PBFT store tolerates and identifies one Byzantine
+//! member.
 //!
 //! This module builds the Byzantine binary and runs the test in
 //! `crates/apps/synod/tests/it/pbft/liar.rs`.

@@ -1,4 +1,5 @@
-//! Builds the mutants and the Byzantine binary from copies of the tree with overlays applied.
+//! Builds the mutants and the Byzantine binary from a copy of the tree with overlays (source
+//! patches that insert bugs) applied.
 //!
 //! The copy persists in the target directory, and unchanged files are not rewritten. Cargo compares
 //! modification times, so the next build is incremental.
@@ -18,9 +19,9 @@ use crate::{build, cargo};
 const COPIED_PATHS: [&str; 7] =
     ["Cargo.lock", "Cargo.toml", "crates", "docs", "examples", "fuzz", "xtask"];
 
-/// The copy renames `crates/`. It shares the tree's target directory to reuse third-party builds,
-/// and cargo conflates crates with the same name, version and relative path, even across
-/// workspaces.
+/// The name of `crates/` in the tree and in the copy. They must differ: the two share a target
+/// directory to reuse third-party builds, and cargo conflates crates with the same name, version
+/// and relative path, even across workspaces.
 const CRATES_DIR_RENAME: (&str, &str) = ("crates", "overlaid");
 
 /// Builds one of the lab's programs with every known bug compiled in, each behind its switch.

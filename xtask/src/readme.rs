@@ -20,13 +20,13 @@ const EXAMPLE_HOST: &str = "hello.localhost";
 const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the test command. The tests that need etcd run too, if etcd is installed.
+/// Runs the README's `cargo test` command. The tests that need etcd run too, if etcd is installed.
 pub(crate) fn run_tests(root: &Path) -> anyhow::Result<CheckOutcome> {
     let etcd = interop::etcd(root).filter(|_| env::var_os("SYNOD_ETCD").is_none());
     CheckOutcome::from_command(command(root, "test")?.envs(etcd.map(|etcd| ("SYNOD_ETCD", etcd))))
 }
 
-/// Runs the run command until the example responds, and stops it as Ctrl-C does.
+/// Runs the README's `cargo run` command until the example responds, then stops it with SIGINT.
 pub(crate) fn run_example(root: &Path) -> anyhow::Result<CheckOutcome> {
     let status = || git::output(root, &["status", "--porcelain"]).unwrap_or_default();
     let before = status();

@@ -19,7 +19,8 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
         command.args(["test", "--locked", "--workspace", "--examples", "--test", "it"]);
         command.args(["--", "takeover::"]);
         if commit != FIRST_RELEASE {
-            // Later releases have streams.
+            // This test upgrades from a release without streams, and only the first release lacks
+            // them.
             command.args(["--skip", "streams_can_be_used_once"]);
         }
         command.current_dir(root).env("SYNOD_RELEASED", program).stdin(Stdio::null());

@@ -86,7 +86,8 @@ impl StepRunner<'_> {
         })
     }
 
-    /// The simulator has no timeouts, so it runs on the CPU time that the other suites leave unused.
+    /// Runs the simulator's suites at low priority, in parallel with the others. They have no
+    /// timeouts, so they can use whatever CPU time is left.
     fn run_suites(&self, suites: &[VerifyStep]) -> Vec<StepReport> {
         let (simulated, real): (Vec<_>, Vec<_>) = suites
             .iter()

@@ -47,7 +47,8 @@ impl Drop for ProxyConfigDir {
 }
 
 impl BenchProxy {
-    /// Starts `request_cost` as our proxy, or as a relay that only copies bytes.
+    /// Starts the `request_cost` bench in `role`: as Synod's proxy, or as a baseline relay that
+    /// only copies bytes.
     pub(super) fn start_role(
         role: &str,
         request_cost: &Path,

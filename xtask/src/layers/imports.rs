@@ -44,7 +44,8 @@ struct ImportScanner {
     root_globs: Vec<Vec<String>>,
     /// The names that each module defines or re-exports.
     names: BTreeMap<Vec<String>, BTreeSet<String>>,
-    /// Here `to` is still a name in the crate root, which may not be a module.
+    /// The unresolved imports: `to` is still a name in the crate root, which may be a re-export
+    /// instead of a module.
     imports: Vec<ModuleImport>,
 }
 

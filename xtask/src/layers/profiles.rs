@@ -1,4 +1,5 @@
-//! Checks that `dist` undoes the per-crate settings that it inherits from `release`.
+//! Checks that the `dist` profile fully optimizes every crate for which `release`, its parent
+//! profile, has an override.
 
 /// Reports each crate of `[profile.release.package]` that `dist` does not set to level 3.
 pub(super) fn check(manifest: &str) -> Vec<String> {

@@ -13,11 +13,12 @@ pub(crate) struct LayerRules {
     floors: Vec<String>,
     /// The permitted edges within a floor.
     pub(crate) edges: BTreeSet<(String, String)>,
-    /// The replicated cores.
+    /// The consensus and store crates ("replicated cores"), which must be `no_std` so that they
+    /// cannot do I/O.
     pub(crate) no_std: BTreeSet<String>,
     /// The only third-party packages that replicated cores may use.
     pub(crate) no_std_dependencies: BTreeSet<String>,
-    /// The crates with their own lint table.
+    /// The crates that may have their own lint table, and so may allow unsafe code.
     pub(crate) may_be_unsafe: BTreeSet<String>,
     /// The crates that only tests, benchmarks and examples may use.
     pub(crate) dev_only: BTreeSet<String>,

@@ -54,8 +54,9 @@ fn with_dependencies<'a>(paths: &[&'a str], crates: &'a CrateGraph) -> BTreeSet<
     inputs
 }
 
-/// A change to xtask affects every suite. So does a change to an unknown path, such as `Cargo.lock`,
-/// a toolchain file or a deleted crate.
+/// Returns whether a change to `file` affects a suite with these `inputs`. A change to xtask
+/// affects every suite. So does a change to an unknown path, such as `Cargo.lock`, a toolchain file
+/// or a deleted crate.
 fn affects(file: &str, inputs: &BTreeSet<&str>, crates: &CrateGraph) -> bool {
     let is_in = |dir: &str| Path::new(file).starts_with(dir);
     let is_known = file.ends_with(".md")

@@ -1,4 +1,4 @@
-//! The steps of `verify`, and what each one runs.
+//! The steps of `cargo xtask verify`.
 
 use std::path::Path;
 use std::process::Command;

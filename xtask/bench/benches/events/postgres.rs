@@ -50,6 +50,7 @@ impl PostgresClient {
         self.read_until_ready().await;
     }
 
+    /// Reads messages up to `ReadyForQuery` (`Z`), and panics on an `ErrorResponse` (`E`).
     async fn read_until_ready(&mut self) {
         let next = |bytes: &[u8]| {
             let head: [u8; 5] = bytes.get(..5)?.try_into().ok()?;

@@ -61,7 +61,7 @@ impl BenchPublisher {
     pub(crate) async fn replay(&mut self, count: usize) -> usize {
         match self {
             Self::Nats(nats) => nats.replay(count).await,
-            Self::Postgres(_) => panic!("an outbox is not replayed"),
+            Self::Postgres(_) => panic!("the Postgres benchmark does not support replay"),
             Self::Redis(redis) => redis.replay(count).await,
             Self::Synod(synod) => synod.replay(count).await,
         }
