@@ -23,7 +23,7 @@ use synod_isolation::sandbox::{self, Sandbox};
 use synod_isolation::{DataCopy, RealApp};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_rehearsal::app::files::UserFiles;
-use synod_rehearsal::{CallFault, external};
+use synod_rehearsal::{CallFault, external_addresses};
 use synod_spec::App;
 use synod_sys::namespace::NetworkMode;
 use synod_term::{Exit, OutputFormat};

@@ -58,7 +58,7 @@ async fn execute(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
             list(session, &require_weak_quorum(args.roster.query_members().await?)?, args.output)?
         }
         EvidenceCommand::Get { member } => {
-            get(session, args.roster.query_members().await?, member)?
+            get(session, args.roster.query_members().await?, member)?;
         }
         EvidenceCommand::Verify { file } => verify(session, args, file)?,
     }

@@ -96,7 +96,7 @@ async fn execute(session: &CliSession, args: &KvArgs) -> Result<Exit> {
     let open = async || VerifiedKvClient::open(args.signing.connect(epochs.clone()).await?).await;
     match &args.command {
         KvCommand::Get(selection) => {
-            get(printer, selection, selection.range()?, &open().await?).await?
+            get(printer, selection, selection.range()?, &open().await?).await?;
         }
         KvCommand::Put { key, value, ttl } => {
             let (key, value) =

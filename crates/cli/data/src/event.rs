@@ -154,7 +154,7 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
             match args.output {
                 OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&events)?)?,
                 OutputFormat::Table if events.is_empty() && *later => {
-                    terminal.info("no events are scheduled")
+                    terminal.info("no events are scheduled");
                 }
                 OutputFormat::Table if events.is_empty() => terminal.info("no events found"),
                 OutputFormat::Table if *later => {
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn parses_replay_start() {
         let check = |text, expected: serde_json::Value| {
-            assert_eq!(json!(parse_replay_start(text).unwrap()), expected)
+            assert_eq!(json!(parse_replay_start(text).unwrap()), expected);
         };
         check("start", json!({ "position": "start" }));
         check("40", json!({ "position": 39 }));

@@ -349,7 +349,7 @@ async fn print_saga(
     match output {
         OutputFormat::Json => terminal.print(&pretty(json))?,
         OutputFormat::Table => {
-            terminal.print(&display::details(&saga, session, &target_app.app).await?)?
+            terminal.print(&display::details(&saga, session, &target_app.app).await?)?;
         }
     }
     if saga.state == "stuck" && output == OutputFormat::Table {

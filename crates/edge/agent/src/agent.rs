@@ -166,13 +166,13 @@ impl Agent {
 
             let renewed_lease = lease.clone();
             tasks.spawn(TaskKind::long_running("node-lease"), async move {
-                renewed_lease.keep_alive().await
+                renewed_lease.keep_alive().await;
             });
             let node = register_node(options.node.clone(), lease.clone(), writer.clone());
             tasks.spawn(TaskKind::long_running("node-record"), node);
             let status_queue = statuses.clone();
             tasks.spawn(TaskKind::long_running("statuses"), async move {
-                status_queue.run(&writer).await
+                status_queue.run(&writer).await;
             });
             let address_watch =
                 AddressStore::for_node(store.clone(), &options.node).watch(None).await?;

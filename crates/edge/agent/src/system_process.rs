@@ -65,7 +65,7 @@ impl SystemProcess {
                     previous = link;
                 }
                 Err(error) => {
-                    tracing::warn!(name = self.name, %error, "failed to start the process")
+                    tracing::warn!(name = self.name, %error, "failed to start the process");
                 }
             }
             if started.elapsed() > BACKOFF_RESET {

@@ -70,7 +70,7 @@ pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
     match is_http2 {
         // Boxed to keep the future small for HTTP/1.1 connections.
         Ok(Some(true)) => {
-            Box::pin(serve_http2(downstream, context.accept_tasks, socket, initial_bytes)).await
+            Box::pin(serve_http2(downstream, context.accept_tasks, socket, initial_bytes)).await;
         }
         Ok(Some(false)) => {
             downstream.link = Some(Arc::default());

@@ -171,7 +171,7 @@ fn path(
         let (Some((left, _)), Some((right, _))) = (run.first(), run.last()) else { continue };
         path.push('M');
         run.iter().for_each(|(x, y)| {
-            write!(path, "{x:.1} {y:.0} ").expect("writing to a String cannot fail")
+            write!(path, "{x:.1} {y:.0} ").expect("writing to a String cannot fail");
         });
         // `h0` makes a single point render as a dot.
         path += &if is_filled {

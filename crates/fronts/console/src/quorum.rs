@@ -17,7 +17,7 @@ use http::{HeaderMap, HeaderValue, header};
 use parking_lot::Mutex;
 use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_pbft::EpochChain;
-use synod_pbft_client::status;
+use synod_pbft_client::cluster_status;
 use synod_task::Tasks;
 
 use crate::error::PageError;

@@ -194,7 +194,7 @@ impl NativeServerConnection {
     fn on_message(&mut self, message: ToMember, len: usize) -> Result<(), String> {
         match message {
             ToMember::Call { id, call } if call.is_long_poll() => {
-                self.start_long_poll(id, call, len)
+                self.start_long_poll(id, call, len);
             }
             ToMember::Call { id, call } => {
                 self.call_count += 1;

@@ -45,7 +45,7 @@ fn repair_message(schema: MessageSchema, mut message: &[u8], depth: usize) -> Op
                 );
             }
             Some((FieldType::Text | FieldType::Texts, text)) => {
-                put_text(&mut repaired, number, text)
+                put_text(&mut repaired, number, text);
             }
             _ => repaired.extend_from_slice(raw),
         }

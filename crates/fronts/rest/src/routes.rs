@@ -31,10 +31,10 @@ macro_rules! routes {
 
         #[$documented]
         pub(crate) fn operations(
-            schemas: &$crate::openapi::Schemas,
-        ) -> Vec<$crate::openapi::Operation<'_>> {
+            schemas: &$crate::openapi::SchemaRegistry,
+        ) -> Vec<$crate::openapi::ApiOperation<'_>> {
             vec![$($(
-                $crate::openapi::Operation::new(schemas, stringify!($method), $path)
+                $crate::openapi::ApiOperation::new(schemas, stringify!($method), $path)
                     .named($tag, stringify!($id), &[$($doc),+])
                     .handled_by($handler)
                     $(.$detail$(::<$type>)?($($argument),*))*,

@@ -221,7 +221,7 @@ async fn join_any(
                 }
                 // Another URL may still be correct.
                 Err(JoinClusterError::Request(error @ JoinRequestError::WrongProtocol(_))) => {
-                    protocol_error = Some(error)
+                    protocol_error = Some(error);
                 }
                 Err(error) => {
                     if matches!(error, JoinClusterError::Busy(_))

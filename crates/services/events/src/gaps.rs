@@ -65,7 +65,7 @@ async fn first_after(
         let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
         match store.records(request, Consistency::Linearizable).await {
             Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
-                after = oldest.get() - 1
+                after = oldest.get() - 1;
             }
             page => return Ok(page?.records.first().map(|record| record.position.get())),
         }

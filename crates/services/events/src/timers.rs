@@ -199,7 +199,7 @@ fn publish_txn(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
             ops.push(Op::Append(Append { expect: AppendCondition::New, ..append }));
         }
         Err(error) => {
-            tracing::error!(key = kv.key.to_text_lossy(), %error, "timer holds an invalid event")
+            tracing::error!(key = kv.key.to_text_lossy(), %error, "timer holds an invalid event");
         }
     }
     Txn::new(ops).when(is_unchanged)

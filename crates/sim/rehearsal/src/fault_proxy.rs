@@ -197,7 +197,7 @@ impl FaultProxy {
         let Some(call) = calls.get_mut(index) else { return };
         match first.get(&identity) {
             Some(first) => {
-                call.difference = call.difference.take().or_else(|| first.compare(&summary))
+                call.difference = call.difference.take().or_else(|| first.compare(&summary));
             }
             None => drop(first.insert(identity, summary)),
         }

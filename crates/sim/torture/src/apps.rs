@@ -86,7 +86,7 @@ fn replay(synod: &Path, dir: &Path, file: &Path) -> anyhow::Result<bool> {
     match violations.is_empty() {
         true => fs::remove_dir_all(round_dir)?,
         false => {
-            println!("timeline.txt, the commands' output and the data: {}", round_dir.display())
+            println!("timeline.txt, the commands' output and the data: {}", round_dir.display());
         }
     }
     Ok(!violations.is_empty())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
-use synod_pbft_client::{PbftClientOptions, PbftClusterStatus, status, write_roster};
+use synod_pbft_client::{PbftClientOptions, PbftClusterStatus, cluster_status, write_roster};
 
 /// The smallest cluster that tolerates one faulty member.
 pub(crate) const PBFT_MEMBERS: usize = 4;

@@ -125,7 +125,7 @@ impl Migration<'_> {
         for GuardedWrite { change, .. } in writes {
             match (change, written_at) {
                 (KeyChange::Put(kv), Some(written_at)) => {
-                    self.known_revisions.record_write(&kv.key, written_at)
+                    self.known_revisions.record_write(&kv.key, written_at);
                 }
                 _ => self.known_revisions.record_state(change.key(), None),
             }

@@ -194,7 +194,7 @@ impl SeedRun<'_> {
             }
             Ok(false) => return Ok(None),
             Err(error) => {
-                findings.push(RehearsalFinding::NotRecovered { message: format!("{error:#}") })
+                findings.push(RehearsalFinding::NotRecovered { message: format!("{error:#}") });
             }
         }
         findings.extend(self.exit_monitor.findings(&killer.killed()));

@@ -48,7 +48,7 @@ fn delete(path: &Path) {
         Ok(false) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => {
-            tracing::warn!(%path, %error, "failed to delete a data directory left by a rebuild")
+            tracing::warn!(%path, %error, "failed to delete a data directory left by a rebuild");
         }
     }
 }

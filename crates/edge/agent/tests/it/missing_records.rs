@@ -42,7 +42,7 @@ async fn instance_survives_corrupt_records() {
         |harness| fs::remove_file(record_path(harness, "web-0-1")).unwrap(),
         // A value that a later release might write.
         |harness| {
-            edit_record(harness, "web-0-1", |value| value["service"]["kind"] = json!("daemon"))
+            edit_record(harness, "web-0-1", |value| value["service"]["kind"] = json!("daemon"));
         },
         |harness| {
             fs::write(record_path(harness, "web-0-1"), "{").unwrap();

@@ -260,7 +260,7 @@ impl DataPlaneView {
                 self.on_failed_connection.call(FailedConnection { service, instance, address });
             }
             ToDaemon::DaemonListener => {
-                self.set_daemon_listener(receiver.take_descriptor()?.into())
+                self.set_daemon_listener(receiver.take_descriptor()?.into());
             }
             ToDaemon::Listener { name, speaks_http } => {
                 let socket = TcpListener::from(receiver.take_descriptor()?);

@@ -11,7 +11,7 @@ use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
-use synod_pbft_client::{PbftClient, PbftClientOptions, status, write_roster};
+use synod_pbft_client::{PbftClient, PbftClientOptions, cluster_status, write_roster};
 use synod_remote::RemoteStore;
 use synod_store::{Cluster as _, Store};
 use tempfile::TempDir;

@@ -173,7 +173,7 @@ mod tests {
             match (self.to_member.pop_front()?, &mut self.member) {
                 (ModelRequest::Watch(from), member) => *member = ModelMember::Starting(from),
                 (ModelRequest::Credit(parts), ModelMember::Running { credit, .. }) => {
-                    *credit += parts
+                    *credit += parts;
                 }
                 (ModelRequest::Credit(_), _) => {}
             }

@@ -211,7 +211,7 @@ impl Encode for NativeCall {
             }
             Self::Overview(known_epoch) => (19_u8, *known_epoch).encode(out),
             Self::WaitForRevision(keyspace, revision) => {
-                (20_u8, (*keyspace, *revision)).encode(out)
+                (20_u8, (*keyspace, *revision)).encode(out);
             }
             Self::Attest { keyspace, key, revision } => {
                 out.push(21);

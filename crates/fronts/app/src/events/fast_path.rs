@@ -73,7 +73,7 @@ pub(crate) async fn serve(
                 match publish(api, tokens, batcher, head.token, &received[head.head_len..len]).await
                 {
                     Some(published) => {
-                        write_response(&mut response, &published, api.tasks().is_cancelled())
+                        write_response(&mut response, &published, api.tasks().is_cancelled());
                     }
                     None => return Some(received),
                 }

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use synod_api::{CancelTimerParams, TimerParams};
-use synod_events::{cancel_delayed, delayed_events};
+use synod_events::{cancel_delayed, list_delayed};
 use synod_rest::{Problem, ProblemKind, QueryParams, json_response};
 
 use crate::scope::AppScope;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use askama::Template;
 use serde_json::{Map, Value};
 use synod_correlate::{
-    SpanMessage, SpanTree, as_lines, details, drop_printed, line_search, lines_between, mentions,
+    SpanMessage, SpanTree, as_lines, details, drop_printed, trace_lines, lines_between, mentions,
     messages_by_span, plain_text,
 };
 use synod_diagnosis::SLOW_MS;

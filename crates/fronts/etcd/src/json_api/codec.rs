@@ -96,7 +96,7 @@ pub(super) fn from_json(
 fn remove_unknown_fields(descriptor: &MessageDescriptor, value: &mut Value) {
     match value {
         Value::Array(values) => {
-            values.iter_mut().for_each(|value| remove_unknown_fields(descriptor, value))
+            values.iter_mut().for_each(|value| remove_unknown_fields(descriptor, value));
         }
         Value::Object(fields) => fields.retain(|name, value| {
             let field = descriptor

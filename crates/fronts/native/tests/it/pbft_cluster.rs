@@ -8,7 +8,7 @@ use synod_byzantine::PbftCall;
 use synod_member::pbft::{PbftMember, PbftMemberOptions};
 use synod_pbft::{Epoch, EpochChain, RosterMember, SignedReply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
-use synod_pbft_client::{EndorsementCount, PbftClient, status};
+use synod_pbft_client::{EndorsementCount, PbftClient, cluster_status};
 use synod_serve::FrontListener;
 use synod_store::{Consistency, Error, KeyRange, RangeRequest, SYNOD, Store, WatchRequest};
 use synod_task::Tasks;

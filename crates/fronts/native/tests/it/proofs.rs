@@ -18,7 +18,7 @@ use synod_pbft::{
 };
 use synod_pbft_client::evidence::{self, EvidenceError};
 use synod_pbft_client::receipt::{self, Receipt, ReceiptConsensus, ReceiptError, VerifiedReceipt};
-use synod_pbft_client::{RosterFile, status};
+use synod_pbft_client::{RosterFile, cluster_status};
 use synod_remote::RemoteSecurity;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontServer};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};

@@ -67,7 +67,7 @@ impl CloudEvent {
             match value {
                 AttributeValue::Text(text) => write_text(out, text),
                 AttributeValue::Boolean(_) | AttributeValue::Integer(_) => {
-                    out.extend(value.to_text().bytes())
+                    out.extend(value.to_text().bytes());
                 }
             }
         }

@@ -71,7 +71,7 @@ async fn schedule_follows_overlap_policy() {
             delivered.push(next.request.event.id()[11..13].to_owned());
             next.reply(OK);
         }
-        assert_eq!(delivered, expect, "{overlap}");
+        assert_eq!(delivered, expected, "{overlap}");
         harness.assert_idle().await;
     }
 }

@@ -1,7 +1,7 @@
 //! Delayed events that are due at the same time.
 
 use synod_events::{
-    CloudEvent, cancel_delayed, delayed_events, timer_index_put, timer_put, with_batch_index,
+    CloudEvent, cancel_delayed, list_delayed, timer_index_put, timer_put, with_batch_index,
 };
 use synod_store::{Op, Put, Txn};
 

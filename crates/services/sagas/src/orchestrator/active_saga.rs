@@ -235,7 +235,7 @@ impl ActiveSaga {
         let before = std::mem::replace(&mut details.reason, reason.clone());
         match (direction, outcome) {
             (StepDirection::Do, StepOutcome::Done) => {
-                (details.response, details.event) = (response.clone(), event)
+                (details.response, details.event) = (response.clone(), event);
             }
             // The refused step is undone as a precaution. Keep its original reason, which explains
             // why the saga is undone.
@@ -296,7 +296,7 @@ impl ActiveSaga {
                 (SagaAction::Expect(_) | SagaAction::WaitFor(_), StepDirection::Do) => {
                     match details.early.take() {
                         Some(early) => {
-                            self.on_result(now_ms, id, early_result(request.step, *early))
+                            self.on_result(now_ms, id, early_result(request.step, *early));
                         }
                         None => self.requests_after_next_write.push(request),
                     }

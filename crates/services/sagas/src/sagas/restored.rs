@@ -68,7 +68,7 @@ impl Sagas {
             match result {
                 Ok(()) => report.decided.push(id),
                 Err(SagaError::NotApplicable { reason }) => {
-                    report.rejected.push(RejectedSaga { id, reason })
+                    report.rejected.push(RejectedSaga { id, reason });
                 }
                 Err(error) => return Err(error),
             }

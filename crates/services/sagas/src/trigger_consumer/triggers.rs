@@ -77,7 +77,7 @@ impl TriggerSet {
         {
             match old.definitions.remove(&name) {
                 Some(definition) => {
-                    self.retired.push(RetiredTrigger { from, until: last, definition })
+                    self.retired.push(RetiredTrigger { from, until: last, definition });
                 }
                 None => dropped.push(name),
             }

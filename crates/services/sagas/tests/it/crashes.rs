@@ -86,7 +86,7 @@ impl FakeServices {
         let is_done = self.in_effect.get(&path) == Some(&true);
         match fault {
             Some(RequestFault::Unavailable) => {
-                request.finish_with(CallOutcome::Unavailable { reason: "it is away".into() })
+                request.finish_with(CallOutcome::Unavailable { reason: "it is away".into() });
             }
             Some(RequestFault::InProgress) => request.respond(425, ""),
             Some(RequestFault::ResponseLost) => self.apply(&path),

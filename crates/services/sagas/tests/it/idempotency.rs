@@ -141,7 +141,7 @@ async fn reports_non_idempotent_steps() {
         assert_eq!((violations.len(), failed), (expect.len(), None), "{violations:?}");
         for ((step, message), expected) in violations.iter().zip(expected) {
             assert!(
-                step == "pay" && message.contains(expect),
+                step == "pay" && message.contains(expected),
                 "{message:?} does not contain {expected:?}"
             );
         }

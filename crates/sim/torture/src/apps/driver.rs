@@ -81,11 +81,11 @@ impl StepDriver {
                 self.write_project(project)?;
             }
             AppStep::Fail(project, component) => {
-                self.inject_signal(step, &self.running_pids(project, component), Signal::USR1)
+                self.inject_signal(step, &self.running_pids(project, component), Signal::USR1);
             }
             AppStep::Interrupt(terminal, interrupt) => self.interrupt(terminal, interrupt),
             AppStep::Kill(victim) => {
-                self.inject_signal(step, &self.victim_pids(victim), Signal::KILL)
+                self.inject_signal(step, &self.victim_pids(victim), Signal::KILL);
             }
             // Pause one process at a time: overlapping pauses could add up to more than the rules'
             // time limits.
