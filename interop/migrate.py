@@ -73,7 +73,7 @@ def run(synod, etcd):
             ask(source, "/v3/kv/txn", {"success": changes})
         # Who waits for a lock: the first one has it, whatever its key is called.
         for lease in reversed(range(1000, 1000 + LEASES)):
-            ask(source, "/v3/lease/grant", {"TTL": 10, "ID": lease})
+            ask(source, "/v3/lease/grant", {"TTL": 120, "ID": lease})
             ask(source, "/v3/kv/put", {"key": text(f"lock/{lease:x}"), "lease": lease})
 
         stop, end, counts = threading.Event(), threading.Event(), [0] * WRITERS
@@ -121,8 +121,8 @@ def run(synod, etcd):
             holder.join()
         assert found == expected, set(found.items()) ^ set(expected.items())
         locks = [key for key in expected if key.startswith(text("lock/")[:6])]
-        assert len(locks) == LEASES and locks == [key for key in found if key in locks]
-        assert found_leases == expected_leases
+        assert len(locks) == LEASES and locks == [key for key in found if key in locks], locks
+        assert found_leases == expected_leases, found_leases.keys() ^ expected_leases.keys()
         newest = int(ask(source, "/v3/kv/range", EVERYTHING)["header"]["revision"])
         oldest = min(int(kv["mod_revision"]) for kv in ask(target, "/v3/kv/range", EVERYTHING)["kvs"])
         assert oldest > newest, f"{oldest} could be taken for one of the old cluster's {newest}"
