@@ -80,7 +80,8 @@ mod tests {
         std::os::unix::fs::symlink(&path, &link).unwrap();
         let lock = DirectoryLock::acquire(&path).unwrap().unwrap();
         assert!(DirectoryLock::acquire(&link).unwrap().is_none());
-        assert_eq!(lock_holders(&link), [std::process::id()]);
+        // A child that another test has just forked also holds the lock until its `exec`.
+        assert!(lock_holders(&link).contains(&std::process::id()));
         let lock = DirectoryLock::inherited(lock.into()).unwrap().unwrap();
 
         // A grandchild inherits the lock and outlives its parent.

@@ -20,7 +20,7 @@ pub struct DaemonInfo {
     pub started_ms: u64,
 }
 
-/// An object of the store that the gateway does not apply.
+/// An object of the store that the gateway rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Rejected"))]
 pub struct RejectedObject {
@@ -34,7 +34,7 @@ impl RejectedObject {
     /// Returns the warning that commands print.
     #[must_use]
     pub fn warning(&self) -> String {
-        format!("warning: the gateway does not apply {}: {}", self.object, self.reason)
+        format!("warning: the gateway rejected {}: {}", self.object, self.reason)
     }
 }
 

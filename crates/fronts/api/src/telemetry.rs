@@ -147,6 +147,7 @@ pub struct TimelineParams {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Timeline"))]
 pub struct TimelineResponse {
     pub events: Vec<TimelineEvent>,
 }

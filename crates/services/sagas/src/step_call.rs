@@ -276,7 +276,7 @@ mod tests {
         );
         assert_eq!((response(b"ok").unwrap().as_str(), response(b" ")), ("\"ok\"", None));
         let reason = parse(404, b"").reason.unwrap();
-        assert_eq!(reason, "answered 404: does pay take POST /charges?");
+        assert_eq!(reason, "answered 404: does pay accept POST /charges?");
         let (location, body) = (Some("/charges/".to_owned()), CallBody::Incomplete);
         let moved = parse_response(
             request,

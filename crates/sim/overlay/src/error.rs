@@ -48,7 +48,7 @@ pub enum OverlayErrorKind {
     InvalidTier,
     #[error("{0}")]
     Toml(#[source] toml_edit::TomlError),
-    #[error("unknown key `{0}`; see docs/internals/lab.md")]
+    #[error("unknown key `{0}`; see docs/internals/extending.md")]
     UnknownKey(String),
     #[error("failed to read the file")]
     Unreadable(#[source] std::io::Error),

@@ -69,7 +69,7 @@ fn plan_starts_nothing_and_up_skips_backoff() {
     home.run(["daemon", "stop"]).expect_code(0);
     let run_log = || fs::read_to_string(home.path("ran")).expect("read run log");
     write(&home, "there", "");
-    assert!(plan(&home, &manifest).contains("restart service a: it failed"));
+    assert!(plan(&home, &manifest).contains("restart service a: retrying after a failure"));
     home.expect_nothing_running();
     assert_eq!(run_log(), "\n");
     home.up(&manifest);

@@ -46,7 +46,7 @@ fn overwrites_only_with_force() {
     fs::write(home.path("web/main.py"), "mine").unwrap();
     let refused = home.run(["init", "--example"]);
     refused.expect_code(4);
-    refused.expect_stderr("web/main.py exists");
+    refused.expect_stderr("web/main.py already exists");
     assert_eq!(fs::read_to_string(home.path("web/main.py")).unwrap(), "mine");
     assert!(!home.path("app.toml").exists() && !home.path("api").exists());
     home.run(["init", "--example", "--force"]).expect_code(0);

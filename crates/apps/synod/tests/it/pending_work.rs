@@ -86,7 +86,7 @@ fn up_down_and_clear_report_affected_work() {
     assert_contains(&run_ok(&home, "up --detach"), &affected);
 
     let renewal = home.run(["saga", "retry", "checkout.1", "--renew"]);
-    renewal.expect_stderr("restore the subscription");
+    renewal.expect_stderr("put the name back");
 
     run_ok(&home, "event publish new");
     let pending = ["1 unfinished saga (checkout.1)", "subscription jobs", "1 delayed event"];

@@ -101,7 +101,7 @@ async fn alpn_separates_probes_from_grpc_clients() {
     let plain = format!("http://{address}:2379");
     let output = cluster.synod("n1", &["member", "list", "--endpoint", &plain]);
     output.expect_code(2);
-    output.expect_stderr(&format!("speaks TLS: write {url}"));
+    output.expect_stderr(&format!("uses TLS: use {url}"));
     assert_eq!(negotiate(&["h2", "http/1.1"]).await.as_deref(), Some(&b"http/1.1"[..]));
     assert_eq!(negotiate(&["h2"]).await.as_deref(), Some(&b"h2"[..]));
 
@@ -113,5 +113,5 @@ async fn alpn_separates_probes_from_grpc_clients() {
     let list = ["member", "list", "--endpoint", &plain.replace("http", "https"), "--cacert", path];
     let output = cluster.synod("n2", &list);
     output.expect_code(2);
-    output.expect_stderr(&format!("speaks plain HTTP: write {plain}"));
+    output.expect_stderr(&format!("uses plain HTTP: use {plain}"));
 }

@@ -10,7 +10,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_text::did_you_mean;
 
 /// Synod's own components, which belong to no app.
-const SYNOD_COMPONENTS: [&str; 2] = ["gateway", "store"];
+const BUILT_IN_SERVICES: [&str; 2] = ["gateway", "store"];
 
 /// An app and a service. `None` matches any.
 pub(super) struct TraceScope {
@@ -61,7 +61,7 @@ impl TraceScope {
 
     async fn ensure_running(&self, client: &AdminClient) -> Result<()> {
         let is_component =
-            self.service.as_deref().is_some_and(|name| SYNOD_COMPONENTS.contains(&name));
+            self.service.as_deref().is_some_and(|name| BUILT_IN_SERVICES.contains(&name));
         match (self.app.as_deref(), &self.service) {
             (Some(""), _) | (None, None) => Ok(()),
             (Some(_), None) if self.is_default_app => Ok(()),

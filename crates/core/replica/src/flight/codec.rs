@@ -517,7 +517,7 @@ mod tests {
 
     #[test]
     fn rejects_unknown_tag() {
-        assert!(decode_input(&mut Reader::new(&[19])).is_err());
+        assert!(decode_input(&mut Reader::new(&[255])).is_err());
         assert!(decode_input(&mut Reader::new(&[1, 2, 0, 0, 0, 0, 0, 0, 0, 0])).is_err());
     }
 }
