@@ -174,7 +174,7 @@ async fn limits_pull_size_and_keeps_the_rest() {
     sleep(Duration::from_secs(1)).await;
     for expected in [&["0 1", "1 1"][..], &["2 1"]] {
         let pulled = harness.subscriptions.pull("shop", spec, 1000, Duration::ZERO, None).await;
-        assert_eq!(labels(&pulled.unwrap()), expect);
+        assert_eq!(labels(&pulled.unwrap()), expected);
     }
 }
 

@@ -138,7 +138,7 @@ async fn reports_non_idempotent_steps() {
         (ServiceBug::StrictUndo, &["never done: answered 404", "undone twice: answered 404"]),
     ] {
         let IdempotencyReport { violations, failed_step: failed, .. } = run_check(bug).await;
-        assert_eq!((violations.len(), failed), (expect.len(), None), "{violations:?}");
+        assert_eq!((violations.len(), failed), (expected.len(), None), "{violations:?}");
         for ((step, message), expected) in violations.iter().zip(expected) {
             assert!(
                 step == "pay" && message.contains(expected),

@@ -186,7 +186,8 @@ fn command_intents(
         CliCommand::Restart(component) => vec![intent(IntentGoal::Restart(component))],
         CliCommand::Stop(component) => vec![intent(IntentGoal::Stop(component))],
         _ if interrupted_during_build(history, index, command) => vec![],
-        CliCommand::Test if command.output.contains("a test would stop it") => vec![],
+        // Releases end this sentence differently.
+        CliCommand::Test if command.output.contains("and a test would") => vec![],
         CliCommand::Test => {
             let ready =
                 history.child_process(index, AppComponent::Check).map(|check| check.started);
