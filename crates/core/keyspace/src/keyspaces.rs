@@ -682,7 +682,7 @@ impl Keyspaces {
 
     fn trim_step(&mut self, maintenance_slot: usize, effects: &ApplyEffects) {
         if self.pin.is_some() && self.exceeds_hold_limits() {
-            mark!(KeyspaceSnapshotGivenUp);
+            mark!(KeyspaceSnapshotAborted);
             self.unpin();
         }
         let appended_slot =

@@ -187,7 +187,7 @@ impl SessionTable {
             self.accounting.remove_reply(client, &oldest);
         }
         while let Some(slot) = self.accounting.next_to_evict(budget.response_bytes_max) {
-            mark!(KeyspaceAnswerForgotten);
+            mark!(KeyspaceResponseEvicted);
             self.evict_response(slot);
         }
     }

@@ -228,7 +228,7 @@ impl ProposalForwarder<'_> {
             return;
         };
         if leader_state.progress.get(from).is_none() {
-            mark!(RaftForwardOfStranger);
+            mark!(RaftForwardFromNonMember);
             return;
         }
         let mut next = *leader_state.forwarded_counts.entry(stream).or_default();

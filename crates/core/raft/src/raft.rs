@@ -265,7 +265,7 @@ impl Raft {
 impl Raft {
     fn on_message(&mut self, from: MemberId, RaftMessage { term, body }: RaftMessage) {
         if from == self.context.id || term.get() > COUNTER_MAX {
-            mark!(RaftMessageAbsurd);
+            mark!(RaftMessageInvalid);
             return;
         }
         let current_term = self.journal.term();
@@ -346,7 +346,7 @@ impl Raft {
     fn on_stale_message(&mut self, from: MemberId, body: &MessageBody) {
         match body {
             MessageBody::AppendEntries { .. } | MessageBody::SnapshotChunk { .. } => {
-                mark!(RaftStaleLeaderTold);
+                mark!(RaftStaleLeaderNotified);
                 let hint = self.journal.last();
                 let outcome =
                     AppendOutcome::Mismatch { prev: hint.index, hint, has_lost_entries: false };
@@ -376,7 +376,7 @@ impl Raft {
         bytes: Bytes,
     ) {
         if !is_valid_chunk(&snapshot, offset, &bytes, self.journal.term()) {
-            mark!(RaftMessageAbsurd);
+            mark!(RaftMessageInvalid);
         } else if checksum(offset, &bytes) != digest || !self.follow(from) {
             mark!(RaftChunkDamaged);
         } else if !self.detect_commit_conflict(from, [snapshot.position]) {
@@ -565,7 +565,7 @@ impl Raft {
             || !self.follow(leader)
             || self.detect_commit_conflict(leader, positions)
         {
-            mark!(RaftMessageAbsurd);
+            mark!(RaftMessageInvalid);
             return None;
         }
         let Self { changes, journal, context, .. } = self;

@@ -207,7 +207,7 @@ impl ReadIndexHandler<'_> {
         });
         let leader = self.role.leader(self.context.id);
         for token in expired {
-            mark!(RaftReadGivenUp);
+            mark!(RaftReadAborted);
             self.context.reject(token, RaftError::NotLeader { leader });
         }
         next_deadline

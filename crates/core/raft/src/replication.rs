@@ -37,11 +37,11 @@ impl Replicator<'_> {
         round: u64,
     ) {
         let Some(progress) = self.leader_state.progress.get_mut(from) else {
-            mark!(RaftAnswerOfStranger);
+            mark!(RaftReplyFromNonMember);
             return;
         };
         if round > self.leader_state.round {
-            mark!(RaftMessageAbsurd);
+            mark!(RaftMessageInvalid);
             return;
         }
         let is_new_round = round > progress.round;
@@ -50,7 +50,7 @@ impl Replicator<'_> {
         let log = self.journal.log();
         match outcome {
             AppendOutcome::Matched { last } if last > log.last().index => {
-                mark!(RaftMessageAbsurd);
+                mark!(RaftMessageInvalid);
                 progress.on_follower_ahead(self.context.now, self.context.reply_timeout());
             }
             AppendOutcome::Matched { last } => {

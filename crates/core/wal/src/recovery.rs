@@ -206,7 +206,7 @@ impl WalRecovery {
     /// # Panics
     /// Panics if no segment was read.
     pub fn rewrite_segment(&mut self, bytes: &[u8]) {
-        mark!(WalCacheNotBelieved);
+        mark!(WalCacheDistrusted);
         let file = self.read_segments.last().expect("a segment was read").file();
         // Keep the frames after damage, which show how much was acknowledged. Drop a torn tail.
         let keep_all = self.replay.is_damaged();

@@ -9,7 +9,8 @@ use crate::home::{CliOutput, TestHome, kill};
 use crate::operating::write_pem;
 use crate::process_cluster::ProcessCluster;
 
-const APP: &str = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+const APP: &str =
+    "app = \"one\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
 const HOST: &str = "a.one.localhost";
 const UP: [&str; 2] = ["up", "--detach"];
 
@@ -139,7 +140,7 @@ fn fixes_unreachable_daemon() {
 
 #[test]
 fn fixes_missing_program() {
-    let home = home_with(&APP.replace("$OBEDIENT", "no-such-program"));
+    let home = home_with(&APP.replace("$TEST_SERVICE", "no-such-program"));
     expect_error(&home.run(UP), "no-such-program");
     assert_advice("SYN-0006", &["fix `run`"]);
     assert!(home.run(["env", "a"]).stdout().contains("PATH="));
@@ -168,7 +169,10 @@ fn fixes_port_in_use() {
 #[test]
 fn fixes_unready_service() {
     let manifest_with_probe = |probe| {
-        format!("{}health.ready = \"{probe}\"\n", APP.replace("$OBEDIENT", "$OBEDIENT never-ready"))
+        format!(
+            "{}health.ready = \"{probe}\"\n",
+            APP.replace("$TEST_SERVICE", "$TEST_SERVICE never-ready")
+        )
     };
     let home = home_with(&manifest_with_probe("http:/healthz"));
     let up = home.run_until_stderr(&["up", "--detach", "--wait", "2s"], &["listening"]);

@@ -71,7 +71,7 @@ fn apps_survive_cluster_restore() {
     let home = TestHome::new();
     let manifest = home.manifest(
         "guest.toml",
-        "app = \"guest\"\n[service.api]\nrun = \"$OBEDIENT say=hello\"\nports = { http = \"auto\" }\n\
+        "app = \"guest\"\n[service.api]\nrun = \"$TEST_SERVICE say=hello\"\nports = { http = \"auto\" }\n\
          health.ready = \"http:/healthz\"\n",
     );
     let manifest = manifest.to_str().expect("text");

@@ -11,7 +11,7 @@ fn manifest_with_build(home: &TestHome, command: &str) -> std::path::PathBuf {
     home.manifest(
         "built.toml",
         &format!(
-            "app = \"built\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\n\
+            "app = \"built\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = {{ http = \"auto\" }}\n\
              dir = \"src\"\nbuild = {command:?}\n"
         ),
     )

@@ -14,13 +14,13 @@ const APP: &str = r#"
 app = "env"
 
 [service.named]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 env = { KEY = "${env.KEY}", MODE = "${env.MODE:-plain}", PLACE = "<${env.PLACE}>" }
 env_file = "more.env"
 
 [service.plain]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 "#;
 

@@ -66,7 +66,7 @@ fn status(response: &str) -> &str {
 
 /// Starts an app, and returns the link that `up` prints.
 fn up(home: &TestHome) -> ConsoleLink {
-    let web = format!("run = '$OBEDIENT'\nports.http = 'auto'\nenv.KEY = '{SECRET}'");
+    let web = format!("run = '$TEST_SERVICE'\nports.http = 'auto'\nenv.KEY = '{SECRET}'");
     let text = format!("app = 'seen'\n[service.web]\n{web}\n[route.site]\nto = 'web'");
     ConsoleLink::find_in(&home.up(&home.manifest("seen.toml", &text)).stderr())
 }
@@ -128,8 +128,7 @@ fn pages_hide_env_values() {
 #[test]
 fn env_file_change_creates_version() {
     let home = TestHome::new();
-    let text =
-        "app = 'seen'\n[service.web]\nrun = '$OBEDIENT'\nports.http = 'auto'\nenv_file = 'web.env'";
+    let text = "app = 'seen'\n[service.web]\nrun = '$TEST_SERVICE'\nports.http = 'auto'\nenv_file = 'web.env'";
     let manifest = home.manifest("seen.toml", text);
     std::fs::write(home.path("web.env"), "SAME=1\nKEY=before").unwrap();
     let link = ConsoleLink::find_in(&home.up(&manifest).stderr());

@@ -316,7 +316,8 @@ fn retires_leftover_gateway() {
     fs::write(&control, "").expect("a file");
     home.run(["daemon", "start"]).expect_code(0);
     // `up` returns only once the second gateway routes to the app.
-    let other = "app = \"other\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+    let other =
+        "app = \"other\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     home.up(&home.manifest("other.toml", other));
     assert_eq!(gateway_pids(&home).len(), 2);
     home.run(["daemon", "stop"]).expect_code(0);

@@ -6,7 +6,8 @@ use std::process::{Command, Stdio};
 use crate::home::{CliOutput, TestHome, kill};
 use crate::process_cluster::ProcessCluster;
 
-const APP: &str = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+const APP: &str =
+    "app = \"one\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
 
 #[test]
 fn down_stops_all_processes_and_daemon() {

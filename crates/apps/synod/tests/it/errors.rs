@@ -71,7 +71,7 @@ fn fail_up_on_port(home: &TestHome, port: u16) -> CliOutput {
     let manifest = home.manifest(
         "taken.toml",
         &format!(
-            "app = \"taken\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = {{ http = {port} }}\n"
+            "app = \"taken\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = {{ http = {port} }}\n"
         ),
     );
     let output = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
@@ -150,7 +150,7 @@ fn rejects_second_daemon() {
 #[test]
 fn rejects_same_app_from_another_manifest() {
     let home = TestHome::new();
-    let text = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+    let text = "app = \"one\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     home.up(&home.manifest("one.toml", text));
     let other = home.manifest("other.toml", &format!("{text}build = \"touch built\"\n"));
     let output = home.run(["up", other.to_str().expect("text"), "--detach"]);
@@ -163,7 +163,7 @@ fn rejects_same_app_from_another_manifest() {
 #[test]
 fn reports_corrupt_log() {
     let home = TestHome::new();
-    let text = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+    let text = "app = \"one\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     let manifest = home.manifest("one.toml", text);
     home.up(&manifest);
     home.run(["daemon", "stop"]).expect_code(0);
@@ -202,7 +202,8 @@ fn first_log_segment(dir: &std::path::Path) -> std::path::PathBuf {
 #[test]
 fn unknown_name_suggests_closest() {
     let home = TestHome::new();
-    let text = "app = \"one\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+    let text =
+        "app = \"one\"\n[service.api]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     home.up(&home.manifest("one.toml", text));
     let output = home.run(["restart", "apu"]);
     output.expect_code(3);
@@ -213,7 +214,8 @@ fn unknown_name_suggests_closest() {
 #[test]
 fn one_unknown_name_aborts_command() {
     let home = TestHome::new();
-    let text = "app = \"one\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+    let text =
+        "app = \"one\"\n[service.api]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     home.up(&home.manifest("one.toml", text));
     let before = home.instance("api");
     home.run(["stop", "api", "apu"]).expect_code(3);
@@ -224,7 +226,8 @@ fn one_unknown_name_aborts_command() {
 #[test]
 fn supports_long_data_dir_path() {
     let home = TestHome::new();
-    let text = "app = \"one\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+    let text =
+        "app = \"one\"\n[service.api]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     let manifest = home.manifest("one.toml", text);
     let deep = home.data_dir().join("d".repeat(150));
     for args in [["up", manifest.to_str().expect("text"), "-d"], ["down", "one", "-q"]] {

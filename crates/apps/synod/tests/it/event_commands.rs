@@ -13,7 +13,7 @@ const APP: &str = r#"
 app = "bank"
 
 [service.web]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 
 [subscription.deaf]

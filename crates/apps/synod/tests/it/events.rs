@@ -13,11 +13,11 @@ const APP: &str = r#"
 app = "shop"
 
 [service.web]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 
 [service.own]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 env = { SYNOD_URL = "theirs" }
 "#;

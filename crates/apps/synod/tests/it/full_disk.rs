@@ -6,7 +6,7 @@ use crate::home::TestHome;
 #[test]
 fn reports_full_disk_and_recovers() {
     let home = TestHome::new();
-    let text = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+    let text = "app = \"one\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     let manifest = home.manifest("one.toml", text);
     // The file size limit makes preallocating the log fail.
     let binary = env!("CARGO_BIN_EXE_synod");

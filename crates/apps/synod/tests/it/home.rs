@@ -34,10 +34,10 @@ impl TestHome {
         self.dir.path().join(name)
     }
 
-    /// Writes a manifest, replacing `$OBEDIENT` with the path of the test service.
+    /// Writes a manifest, replacing `$TEST_SERVICE` with the path of the test service.
     pub(crate) fn manifest(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
-        let text = text.replace("$OBEDIENT", &test_service_path().display().to_string());
+        let text = text.replace("$TEST_SERVICE", &test_service_path().display().to_string());
         fs::write(&path, text).expect("write manifest");
         path
     }
@@ -255,11 +255,11 @@ impl CliOutput {
     }
 }
 
-/// Returns the path of the scriptable test service, `examples/obedient.rs`.
+/// Returns the path of the scriptable test service, `examples/test_service.rs`.
 fn test_service_path() -> PathBuf {
     let binary = Path::new(env!("CARGO_BIN_EXE_synod"));
     let dir = binary.parent().expect("a binary is in a directory");
-    let path = dir.join("examples").join("obedient");
+    let path = dir.join("examples").join("test_service");
     assert!(path.exists(), "{} is built along with the tests", path.display());
     path
 }

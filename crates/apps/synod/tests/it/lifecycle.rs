@@ -12,19 +12,19 @@ const APP: &str = r#"
 app = "pair"
 
 [service.api]
-run = "$OBEDIENT say=hello"
+run = "$TEST_SERVICE say=hello"
 ports = { http = "auto" }
 health.ready = "http:/healthz"
 
 [service.web]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports = { http = "auto" }
 needs = ["api:ready", "seed:done"]
 health.ready = "http:/healthz"
 
 [service.seed]
 kind = "task"
-run = "$OBEDIENT say=seeding done"
+run = "$TEST_SERVICE say=seeding done"
 needs = ["api"]
 "#;
 
@@ -224,7 +224,7 @@ fn concurrent_commands_start_one_daemon() {
     let ups: Vec<_> = ["one", "two", "three"]
         .map(|name| {
             let text = format!(
-                "app = \"{name}\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\n"
+                "app = \"{name}\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = {{ http = \"auto\" }}\n"
             );
             let manifest = home.manifest(&format!("{name}.toml"), &text);
             home.command(["up", manifest.to_str().expect("text"), "--detach"])

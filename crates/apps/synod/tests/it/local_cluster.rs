@@ -12,7 +12,7 @@ const HOST: &str = "api.guest.localhost";
 
 fn app(mark: &str) -> String {
     format!(
-        "app = \"guest\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\n\
+        "app = \"guest\"\n[service.api]\nrun = \"$TEST_SERVICE\"\nports = {{ http = \"auto\" }}\n\
          health.ready = \"http:/healthz\"\nenv = {{ MARK = \"{mark}\" }}\n"
     )
 }

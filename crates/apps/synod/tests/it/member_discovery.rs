@@ -17,7 +17,7 @@ const APP: &str = r#"
 app = "guest"
 
 [service.api]
-run = "$OBEDIENT say=hello"
+run = "$TEST_SERVICE say=hello"
 ports = { http = "auto" }
 health.ready = "http:/healthz"
 "#;

@@ -7,11 +7,12 @@ use std::time::Instant;
 use crate::console::ConsoleLink;
 use crate::home::{TestHome, WAIT_TIMEOUT};
 
-const BASE_MANIFEST: &str = "app = 'shop'\n[service.web]\nrun = '$OBEDIENT'\nports.http = 'auto'\n";
+const BASE_MANIFEST: &str =
+    "app = 'shop'\n[service.web]\nrun = '$TEST_SERVICE'\nports.http = 'auto'\n";
 
 const CHECKOUT_SECTIONS: &str = r#"
 [service.pay]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 
 [saga.checkout]

@@ -49,7 +49,7 @@ async fn restores_tls_cluster_at_new_addresses() {
     let user = AuthUserAddRequest { name, password, ..Default::default() };
     auth_client(&old, "n1").user_add(user).await.expect("added");
     let manifest =
-        "app = \"guest\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+        "app = \"guest\"\n[service.api]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n";
     let manifest = home.manifest("guest.toml", manifest);
     home.run(["up", path_str(&manifest), "--detach", "--store", &old.store_url()]).expect_code(0);
     old.synod("n1", &["snapshot", "save", path_str(&new.path("backup"))]).expect_code(0);
@@ -74,7 +74,7 @@ async fn restores_tls_cluster_at_new_addresses() {
     let home = TestHome::new();
     let other = home.manifest(
         "other.toml",
-        "app = \"other\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n",
+        "app = \"other\"\n[service.api]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\" }\n",
     );
     home.run(["up", path_str(&other), "--detach", "--store", &new.store_url()]).expect_code(0);
     assert!(home.run(["ps", "guest"]).stdout().contains("api"), "the app is in the store");

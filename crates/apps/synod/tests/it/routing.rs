@@ -12,11 +12,11 @@ fn services_reach_each_other_at_stable_addresses() {
         r#"
 app = "reach"
 [service.api]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports = { http = "auto" }
 instances = 2
 [service.web]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports = { http = "auto" }
 needs = ["api"]
 env = { ENV_OF_API = "${service.api.url}/env/SYNOD_SERVICE" }
@@ -38,10 +38,10 @@ fn routes_match_host_and_path_and_split_by_weight() {
         r#"
 app = "split"
 [service.old]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports = { http = "auto" }
 [service.new]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports = { http = "auto" }
 [route.main]
 path = "/shop"
@@ -68,7 +68,7 @@ fn unready_service_returns_503_with_reason() {
     let home = TestHome::new();
     let manifest = home.manifest(
         "sick.toml",
-        "app = \"sick\"\n[service.a]\nrun = \"$OBEDIENT never-ready\"\n\
+        "app = \"sick\"\n[service.a]\nrun = \"$TEST_SERVICE never-ready\"\n\
          ports = { http = \"auto\" }\nhealth.ready = \"http:/healthz\"\n",
     );
     let text = manifest.to_str().expect("text");
@@ -87,7 +87,7 @@ fn registry_lists_ready_instances() {
     let home = TestHome::new();
     let manifest = home.manifest(
         "listed.toml",
-        "app = \"listed\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\", admin = \"auto\" }\n",
+        "app = \"listed\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = { http = \"auto\", admin = \"auto\" }\n",
     );
     home.up(&manifest);
     let output = home.run(["services", "--output", "json"]);
@@ -116,7 +116,7 @@ fn warns_of_conflicting_route() {
     let home = TestHome::new();
     let app = |name: &str| {
         format!(
-            "app = \"{name}\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\n\
+            "app = \"{name}\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = {{ http = \"auto\" }}\n\
              [route.main]\nhost = \"shared.example\"\nto = \"a\"\n"
         )
     };

@@ -55,8 +55,10 @@ fn daemon_notifies_and_keeps_instances_across_restart() {
     let unit = NotifyUnit::start(&home, "first", &["daemon", "run"]);
     assert!(unit.next().starts_with("READY=1\n"));
     assert_eq!(home.daemon_pid(), unit.process.id());
-    home.up(&home
-        .manifest("app.toml", "app = 'a'\n[service.s]\nrun = '$OBEDIENT'\nports.http = 'auto'"));
+    home.up(&home.manifest(
+        "app.toml",
+        "app = 'a'\n[service.s]\nrun = '$TEST_SERVICE'\nports.http = 'auto'",
+    ));
     let instance = home.instance("s");
     unit.stop();
     let unit = NotifyUnit::start(&home, "second", &["daemon", "run"]);

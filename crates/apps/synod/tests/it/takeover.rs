@@ -23,10 +23,10 @@ use crate::skipped::skipped;
 fn app(mark: &str) -> String {
     format!(
         "app = \"old\"\n\
-         [service.api]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\ninstances = 2\n\
+         [service.api]\nrun = \"$TEST_SERVICE\"\nports = {{ http = \"auto\" }}\ninstances = 2\n\
          needs = [\"seed\"]\nhealth.ready = \"http:/healthz\"\nhealth.live = \"http:/healthz\"\n\
          env = {{ MARK = \"{mark}\", WORKER = \"${{route.web.url}}\" }}\n\
-         [service.plain]\nrun = \"$OBEDIENT\"\nports = {{ main = {{ port = \"auto\", proto = \"tcp\" }} }}\n\
+         [service.plain]\nrun = \"$TEST_SERVICE\"\nports = {{ main = {{ port = \"auto\", proto = \"tcp\" }} }}\n\
          [service.worker]\nrun = \"sh worker\"\nneeds = [\"api\"]\n\
          dir = \"src\"\nbuild = \"echo built >> ../builds.txt\"\n\
          [service.seed]\nkind = \"task\"\nrun = \"echo seeded\"\n\
@@ -126,7 +126,7 @@ fn finishes_update_started_by_old_release() {
     let home = TestHome::new();
     let text = |delay: u32| {
         format!(
-            "app = \"slow\"\n[service.api]\nrun = \"$OBEDIENT ready-after={delay}\"\n\
+            "app = \"slow\"\n[service.api]\nrun = \"$TEST_SERVICE ready-after={delay}\"\n\
              ports = {{ http = \"auto\" }}\nhealth.ready = \"http:/healthz\"\n"
         )
     };

@@ -14,7 +14,7 @@ fn shows_requests_and_resource_usage() {
         r#"
 app = "seen"
 [service.web]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports = { http = "auto" }
 [route.site]
 to = "web"

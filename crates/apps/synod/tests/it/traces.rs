@@ -12,7 +12,7 @@ use crate::home::{TestHome, WAIT_TIMEOUT};
 const APP: &str = r#"
 app = "shop"
 [service.web]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 "#;
 

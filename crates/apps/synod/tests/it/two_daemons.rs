@@ -7,7 +7,7 @@ const APP: &str = r#"
 app = "shop"
 
 [service.db]
-run = "$OBEDIENT"
+run = "$TEST_SERVICE"
 ports.http = "auto"
 data = "${daemon.dir}/db"
 "#;

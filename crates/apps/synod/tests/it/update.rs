@@ -10,9 +10,9 @@ use crate::home::{TestHome, http_request};
 
 fn app(env: &str) -> String {
     format!(
-        "app = \"roll\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\n\
+        "app = \"roll\"\n[service.a]\nrun = \"$TEST_SERVICE\"\nports = {{ http = \"auto\" }}\n\
          instances = 2\nenv = {{ MARK = \"{env}\" }}\n\
-         [service.b]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\n"
+         [service.b]\nrun = \"$TEST_SERVICE\"\nports = {{ http = \"auto\" }}\n"
     )
 }
 
@@ -57,7 +57,7 @@ fn old_version_serves_if_new_one_crashes_after_ready() {
     let home = TestHome::new();
     let write = |option: &str, mark: &str| {
         let text = format!(
-            "app = \"brief\"\n[service.a]\nrun = \"$OBEDIENT {option}\"\nports.http = \"auto\"\n\
+            "app = \"brief\"\n[service.a]\nrun = \"$TEST_SERVICE {option}\"\nports.http = \"auto\"\n\
              env.MARK = \"{mark}\"\nrestart.backoff = \"1h\"\n"
         );
         home.manifest("brief.toml", &text)
@@ -86,7 +86,7 @@ fn failed_update_reports_serving_instances() {
     let home = TestHome::new();
     let write = |option: &str| {
         let service = |name: &str, extra: &str| {
-            let run = format!("run = \"$OBEDIENT {option}\"\nports.http = \"auto\"\n");
+            let run = format!("run = \"$TEST_SERVICE {option}\"\nports.http = \"auto\"\n");
             format!("[service.{name}]\n{run}{extra}restart.backoff = \"1h\"\n")
         };
         let alone = service("alone", "data = \"files\"\n");
@@ -167,7 +167,7 @@ fn up_gives_up_on_crashing_version() {
     let home = TestHome::new();
     let write = |option: &str| {
         let text = format!(
-            "app = \"bad\"\n[service.a]\nrun = \"$OBEDIENT {option}\"\nports.http = \"auto\"\n\
+            "app = \"bad\"\n[service.a]\nrun = \"$TEST_SERVICE {option}\"\nports.http = \"auto\"\n\
              restart.backoff = \"10ms..200ms\"\n"
         );
         home.manifest("app.toml", &text)
@@ -184,9 +184,9 @@ fn up_gives_up_on_crashing_version() {
 #[test]
 fn new_dependency_adds_address_variable() {
     let home = TestHome::new();
-    let web = "app = \"grown\"\n[service.web]\nrun = \"$OBEDIENT\"\nports.http = \"auto\"\n";
+    let web = "app = \"grown\"\n[service.web]\nrun = \"$TEST_SERVICE\"\nports.http = \"auto\"\n";
     home.up(&home.manifest("app.toml", web));
-    let api = "needs = [\"api\"]\n[service.api]\nrun = \"$OBEDIENT\"\nports.http = \"auto\"\n";
+    let api = "needs = [\"api\"]\n[service.api]\nrun = \"$TEST_SERVICE\"\nports.http = \"auto\"\n";
     home.up(&home.manifest("app.toml", &format!("{web}{api}")));
     let (status, url) = home.get("web.grown.localhost", "/env/API_URL");
     assert!(status == 200 && url.starts_with("http://"), "{status} {url}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use synod_byzantine::{CallResult, PbftCall, PbftCallError as CallFailure};
+use synod_byzantine::{CallResult, PbftCall, PbftCallError};
 use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
 use synod_pbft_client::{PbftClient, to_store_error};
 use synod_store::{
@@ -127,7 +127,7 @@ impl VerifiedKvClient {
                 .map_err(|error| store_failure(&error))?
             {
                 (CallResult::Range(page), signers) => return Ok((page, signers)),
-                (CallResult::Failed(CallFailure::TooLong), _) if request.limit > Some(1) => {
+                (CallResult::Failed(PbftCallError::TooLong), _) if request.limit > Some(1) => {
                     request.limit = request.limit.map(|limit| limit.div_ceil(4));
                 }
                 (other, _) => return Err(response_error(other)),

@@ -71,7 +71,7 @@ impl SessionAccounting {
             item[header_len + 1..start].copy_from_slice(&len.to_le_bytes());
             Some(Bytes::from(&item[start..]))
         } else {
-            mark!(KeyspaceAnswerTooLong);
+            mark!(KeyspaceResponseTooLong);
             item.truncate(header_len);
             item.push(0);
             item.shrink_to(RESPONSE_LEN_MAX);

@@ -6,8 +6,8 @@ use std::ops::Range;
 use askama::Template;
 use serde_json::{Map, Value};
 use synod_correlate::{
-    SpanMessage, SpanTree, as_lines, details, drop_printed, trace_lines, lines_between, mentions,
-    messages_by_span, plain_text,
+    SpanMessage, SpanTree, as_lines, details, drop_printed, lines_between, mentions,
+    messages_by_span, plain_text, trace_lines,
 };
 use synod_diagnosis::SLOW_MS;
 use synod_logs::{LogLevel, LogLine, LogQuery};
