@@ -28,6 +28,8 @@ pub(crate) enum InstanceStartError {
     NoCommand,
     #[error("no free port was found: {0}")]
     NoPort(io::Error),
+    #[error("failed to generate a marker for its processes: {0}")]
+    ProcessMark(io::Error),
     #[error("failed to read the environment that `synod up` saved ({0}); run `synod up` again")]
     EnvironmentUnreadable(io::Error),
     #[error("{program} is not executable; make it executable with `chmod +x`",

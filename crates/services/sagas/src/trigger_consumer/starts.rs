@@ -81,7 +81,7 @@ impl TriggeredStart {
                 tracing::warn!(
                     saga = name,
                     event = event.id(),
-                    "it has neither a subject nor a `correlationid`, so nothing can follow it"
+                    "cannot start the saga: the event has neither a subject nor a `correlationid`"
                 );
                 return None;
             };

@@ -95,7 +95,7 @@ impl InstanceTask {
         else {
             return Ok(None);
         };
-        let processes = ProcessSet::create().map_err(InstanceStartError::NoPort)?;
+        let processes = ProcessSet::create().map_err(InstanceStartError::ProcessMark)?;
         let record = AssignmentRecord::new(assignment, ports, processes);
         environment.insert(MARK_VARIABLE.to_owned(), record.processes.mark.clone());
         let program = match resolve_program(service, &command, &environment, run_as) {
