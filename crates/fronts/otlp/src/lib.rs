@@ -3,7 +3,7 @@
 //! Traces, logs and metrics arrive over HTTP, as protobuf or JSON, or over gRPC, optionally
 //! compressed with gzip. The front decodes them, sets their
 //! [source](synod_telemetry::TelemetrySource), and passes them to the node's
-//! [`Telemetry`](synod_telemetry::Telemetry). It stores nothing itself.
+//! [`Telemetry`]. It stores nothing itself.
 //!
 //! Senders are not rate-limited, so requests share a memory budget and are decoded one at a time on
 //! a blocking thread, where they delay no other API. Requests over the budget get a retryable

@@ -20,7 +20,7 @@ pub struct Problem {
     pub extensions: BTreeMap<&'static str, u64>,
 }
 
-/// The kinds of problem. Their names in [`ProblemType`] are part of the API.
+/// The kinds of problem. Their names in `ProblemType` are part of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
     AppNameTaken,

@@ -95,7 +95,7 @@ impl Decode for HelloResponse {
                 member: Decode::decode(input)?,
                 capabilities: Decode::decode(input)?,
             },
-            _ => return Err(start.error("a welcome's tag (0 or 1)")),
+            _ => return Err(start.error("a handshake response tag (0 or 1)")),
         })
     }
 }
