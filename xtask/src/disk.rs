@@ -10,7 +10,7 @@ use anyhow::ensure;
 /// The `statfs` magic numbers of tmpfs and ramfs.
 const IN_MEMORY_FS_TYPES: [u64; 2] = [0x0102_1994, 0x8584_58f6];
 
-/// Rejects an in-memory file system, where free syncs would make the results meaningless.
+/// Rejects an in-memory file system, where syncs cost nothing and the results are meaningless.
 pub(crate) fn ensure_on_disk(dir: &Path) -> anyhow::Result<()> {
     let kind = rustix::fs::statfs(dir)?.f_type as u64;
     let parent = dir.parent().unwrap_or(dir).display();

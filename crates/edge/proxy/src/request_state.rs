@@ -22,7 +22,7 @@ pub(crate) struct RequestState {
     pub(crate) body: Option<RequestBody>,
     pub(crate) progress: UploadProgress,
     pub(crate) attempts: AttemptSummary,
-    /// The failure for which the request is currently held, if any.
+    /// The failure of the last attempt, while the request waits for a retry.
     pub(crate) hold_cause: Option<ErrorCause>,
     /// Whether the request is for a stream without a deadline, whose response head may arrive only
     /// with the first message.

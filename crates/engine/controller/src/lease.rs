@@ -8,7 +8,7 @@ use tokio::time::sleep;
 /// Allows two consecutive renewals to be lost.
 const RENEWALS_PER_TTL: u32 = 3;
 /// The retry rate after a failed renewal.
-const ATTEMPTS_PER_TTL: u32 = 10;
+const RETRIES_PER_TTL: u32 = 10;
 
 /// Renews a lease, and returns when it is lost: after a long pause of the process, or when the store
 /// was restored.
@@ -21,7 +21,7 @@ pub async fn renew(store: &dyn Store, lease: LeaseId, ttl: Duration) {
             Err(Error::Rejected(synod_keyspace::Error::LeaseNotFound(_))) => return,
             Err(error) => {
                 tracing::warn!(%lease, %error, "failed to renew lease");
-                ttl / ATTEMPTS_PER_TTL
+                ttl / RETRIES_PER_TTL
             }
         };
     }

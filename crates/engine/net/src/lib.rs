@@ -5,6 +5,7 @@
 //! once; Raft recovers from loss. Each peer's send queue is bounded, and does not delay other
 //! peers.
 //!
+//! A member's *incarnation* is the random id of its data directory.
 //! Two members connect only if each still has the incarnation that the other first saw, because a
 //! member that lost its data directory also lost its votes and entries. `synod-peer-identity` makes
 //! these decisions. Members with a [`PeerProgressStore`] also reject rolled-back and cloned peers.

@@ -73,16 +73,22 @@ impl ConnectionCounters {
     }
 
     pub(crate) fn warn(&self, message: &'static str, error: Option<io::Error>) {
-        if let Some(more) = self.warnings.allow(Instant::now()) {
+        if let Some(suppressed) = self.warnings.allow(Instant::now()) {
             let error = error.map(tracing::field::display);
-            tracing::warn!(front = self.front, error, more, "{message}");
+            tracing::warn!(front = self.front, error, more = suppressed, "{message}");
         }
     }
 
     pub(crate) fn warn_handshake_failed(&self, client: Option<SocketAddr>, reason: &io::Error) {
-        if let Some(more) = self.handshake_warnings.allow(Instant::now()) {
+        if let Some(suppressed) = self.handshake_warnings.allow(Instant::now()) {
             let client = client.map(tracing::field::display);
-            tracing::warn!(front = self.front, client, %reason, more, "a TLS handshake failed");
+            tracing::warn!(
+                front = self.front,
+                client,
+                %reason,
+                more = suppressed,
+                "a TLS handshake failed"
+            );
         }
     }
 

@@ -151,8 +151,8 @@ pub struct RecordsResponse {
     pub records: Vec<Arc<StoredRecord>>,
     /// The position to continue from, with [`After`](RecordSelector::After) or
     /// [`BackwardFrom`](RecordSelector::BackwardFrom). Zero if a backward read has reached the
-    /// start. A [`Stream`](RecordSelector::Stream) read continues by revision instead. For it, this
-    /// is the position read up to, which at the stream's end is the keyspace's last.
+    /// start. A [`Stream`](RecordSelector::Stream) read continues by revision instead. In that case
+    /// this is the position read up to, or the keyspace's last position at the end of the stream.
     pub next: Position,
     /// The selected stream's revision, even if its records were dropped. Zero if no stream was
     /// selected.

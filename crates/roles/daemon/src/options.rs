@@ -14,7 +14,7 @@ pub struct DaemonOptions {
     pub flight_recorder: Option<String>,
     pub otlp_endpoint: Option<String>,
     pub otlp_headers: Option<String>,
-    /// Report the start on stdout, and exit with the last app.
+    /// Print the startup result on stdout, and exit once no apps remain.
     pub detached: bool,
     /// Start only if a crashed daemon left its restart file.
     pub successor: bool,
@@ -23,20 +23,20 @@ pub struct DaemonOptions {
 impl DaemonOptions {
     /// Reads the settings that a daemon started by this process would inherit.
     pub(crate) fn from_env() -> Result<Self, Failure> {
-        let port = |name| variable(name)?.map(|value| parse_port(name, &value)).transpose();
+        let port = |name| env_var(name)?.map(|value| parse_port(name, &value)).transpose();
         Ok(Self {
             gateway_port: port("SYNOD_GATEWAY_PORT")?,
-            trusted_proxies: variable("SYNOD_TRUSTED_PROXIES")?,
+            trusted_proxies: env_var("SYNOD_TRUSTED_PROXIES")?,
             api_port: port("SYNOD_API_PORT")?,
-            flight_recorder: variable("SYNOD_FLIGHT_RECORDER")?,
-            otlp_endpoint: variable("SYNOD_OTLP_ENDPOINT")?,
-            otlp_headers: variable("SYNOD_OTLP_HEADERS")?,
+            flight_recorder: env_var("SYNOD_FLIGHT_RECORDER")?,
+            otlp_endpoint: env_var("SYNOD_OTLP_ENDPOINT")?,
+            otlp_headers: env_var("SYNOD_OTLP_HEADERS")?,
             ..Self::default()
         })
     }
 }
 
-fn variable(name: &str) -> Result<Option<String>, Failure> {
+fn env_var(name: &str) -> Result<Option<String>, Failure> {
     let value = env::var_os(name).map(OsString::into_string).transpose();
     value.map_err(|_| {
         Failure::new(FailureKind::Usage, format!("{name} is not valid UTF-8; change or unset it"))

@@ -57,7 +57,7 @@ impl BlockedStatus {
                 };
                 (BlockCause::Waiting, reason)
             }
-            (None, Some((position, open))) if open.is_held => {
+            (None, Some((position, record))) if record.is_held => {
                 (BlockCause::Held, format!("event {position} holds its key as a dead letter"))
             }
             (None, Some((position, _))) => {
@@ -74,7 +74,7 @@ impl BlockedStatus {
         Some(Self {
             cause,
             position,
-            since_ms: oldest.and_then(|(_, open)| open.first_failure_ms),
+            since_ms: oldest.and_then(|(_, record)| record.first_failure_ms),
             reason,
         })
     }

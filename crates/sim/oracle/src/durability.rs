@@ -11,7 +11,7 @@ use synod_record::Observation;
 use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Checks each message against its sender's shadow disk.
+/// Checks each message against the oracle's model of the sender's disk (`ShadowDisk`).
 #[derive(Debug, Default)]
 pub(crate) struct DurabilityOracle;
 
@@ -33,7 +33,7 @@ impl Oracle for DurabilityOracle {
         }
     }
 
-    /// Checks the commits of a sole voter, which sends no Raft messages but makes promises to
+    /// Checks the commits of a sole voter, which sends no Raft messages but acknowledges writes to
     /// clients.
     fn check_member(
         &mut self,

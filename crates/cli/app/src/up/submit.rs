@@ -52,14 +52,15 @@ async fn send_with_fallbacks(
         let Err(error) = response else { return response };
         let is_unknown_field =
             |field: &str| error.to_string().contains(&format!("unknown field `{field}`"));
-        // `format` is sent only for manifest features that the first release lacks.
+        // `format` is sent only for manifest features that version 0.1.0 lacks.
         if is_unknown_field("format") {
             let message = "the running daemon is from an earlier release, which supports neither `data` \
                  nor `update`; nothing was changed. `synod daemon restart` finishes the upgrade \
                  and keeps every instance running [SYN-0012]";
             return Err(Failure::new(FailureKind::Failed, message).into());
         } else if is_unknown_field("surroundings") && request.caller_env.is_some() {
-            // A daemon of the first release passes its own environment to instances.
+            // `surroundings` is the wire name of `caller_env`. A 0.1.0 daemon lacks it, and passes
+            // its own environment to instances.
             request.caller_env = None;
         } else if is_unknown_field("on_save") && request.apply.on_save {
             // A daemon without `on_save` still applies the change, but also restarts stopped

@@ -64,7 +64,7 @@ pub(super) struct PullQueue {
 /// The lease on a pulled event.
 #[derive(Debug)]
 struct PullLease {
-    /// The attempt, or `None` after a restart until delivery reaches the event again.
+    /// The attempt, or `None` after a restart until the event is offered again.
     attempt: Option<DeliveryAttempt>,
     claim: DeliveryLease,
     /// Whether the holder has appeared in `live_instances`. A new instance may pull before it does.
@@ -80,16 +80,16 @@ pub(super) enum AckResult {
     NotHolder,
     /// The acknowledgement ends this attempt.
     Applied(DeliveryAttempt),
-    /// The acknowledgement is applied when delivery reaches the event again.
+    /// The acknowledgement is applied when the event is offered again.
     Deferred,
 }
 
 impl PullQueue {
     /// Creates a queue with the leases that the previous daemon granted.
-    pub(super) fn new(claim: impl Iterator<Item = (Position, DeliveryLease)>) -> Self {
+    pub(super) fn new(claims: impl Iterator<Item = (Position, DeliveryLease)>) -> Self {
         let lease =
             |claim| PullLease { attempt: None, claim, holder_seen: true, deferred_ack: None };
-        let leased = claim.map(|(position, claim)| (position, lease(claim)));
+        let leased = claims.map(|(position, claim)| (position, lease(claim)));
         Self { leased: leased.collect(), ..Self::default() }
     }
 
@@ -101,6 +101,7 @@ impl PullQueue {
             if live_instances.contains(holder) {
                 *holder_seen = true;
             } else if *holder_seen {
+                // `pop_expired` takes a zero deadline to mean that the holder has exited.
                 claim.deadline_ms = 0;
             }
         }
@@ -122,14 +123,14 @@ impl PullQueue {
 
     /// Offers an event. If it is already leased, the holder keeps it, and any deferred
     /// acknowledgement is returned.
-    pub(super) fn on_ready(&mut self, sent: DeliveryAttempt) -> Option<Ack> {
-        let Some(lease) = self.leased.get_mut(&sent.position) else {
-            self.ready.insert(sent.position, sent);
+    pub(super) fn on_ready(&mut self, attempt: DeliveryAttempt) -> Option<Ack> {
+        let Some(lease) = self.leased.get_mut(&attempt.position) else {
+            self.ready.insert(attempt.position, attempt);
             return None;
         };
-        lease.attempt = Some(sent);
+        lease.attempt = Some(attempt);
         let ack = lease.deferred_ack?;
-        self.leased.remove(&sent.position);
+        self.leased.remove(&attempt.position);
         Some(ack)
     }
 
@@ -157,20 +158,20 @@ impl PullQueue {
             if held_by_other && ack != Ack::Accepted {
                 return AckResult::NotHolder;
             }
-            let Some(sent) = lease.attempt else {
+            let Some(attempt) = lease.attempt else {
                 lease.deferred_ack = Some(ack);
                 return AckResult::Deferred;
             };
             self.leased.remove(&position);
-            return AckResult::Applied(sent);
+            return AckResult::Applied(attempt);
         }
         // The lease has expired or was lost in a daemon restart, and the event has not been pulled
         // since.
         let offered = self.ready.get(&position).copied();
         match offered.filter(|_| ack == Ack::Accepted) {
-            Some(sent) => {
+            Some(attempt) => {
                 self.ready.remove(&position);
-                AckResult::Applied(sent)
+                AckResult::Applied(attempt)
             }
             None => AckResult::NotHolder,
         }
@@ -181,11 +182,12 @@ impl PullQueue {
         self.leased.remove(&position)?.attempt
     }
 
-    /// Cancels the lease of an attempt that did not fit into its response. Returns the attempt to offer again.
-    pub(super) fn cancel(&mut self, sent: DeliveryAttempt) -> Option<DeliveryAttempt> {
-        let current = self.leased.get(&sent.position)?.attempt;
-        if current.is_none_or(|current| current == sent) {
-            self.release(sent.position)
+    /// Cancels the lease of an attempt that did not fit into its response. Returns the attempt to
+    /// offer again.
+    pub(super) fn cancel(&mut self, attempt: DeliveryAttempt) -> Option<DeliveryAttempt> {
+        let current = self.leased.get(&attempt.position)?.attempt;
+        if current.is_none_or(|current| current == attempt) {
+            self.release(attempt.position)
         } else {
             None
         }
@@ -200,8 +202,8 @@ impl PullQueue {
     /// Removes an expired lease, and returns its attempt with the failure reason.
     pub(super) fn pop_expired(&mut self, now_ms: u64) -> Option<(DeliveryAttempt, String)> {
         loop {
-            // This includes leases with a deferred acknowledgement that delivery did not reach in
-            // time.
+            // This includes leases with a deferred acknowledgement whose event was not offered
+            // again in time.
             let is_expired = |lease: &PullLease| lease.claim.deadline_ms <= now_ms;
             let expired = self.leased.iter().find(|(_, lease)| is_expired(lease));
             let (&position, PullLease { claim, .. }) = expired?;
@@ -209,9 +211,9 @@ impl PullQueue {
                 Some(holder) => format!("was pulled by {holder}, which has exited"),
                 None => "was pulled and not acknowledged in time".to_owned(),
             };
-            // An event without an attempt becomes ready when delivery reaches it again.
-            if let Some(sent) = self.release(position) {
-                return Some((sent, reason));
+            // An event without an attempt becomes ready when it is offered again.
+            if let Some(attempt) = self.release(position) {
+                return Some((attempt, reason));
             }
         }
     }
@@ -231,22 +233,19 @@ impl PullQueue {
         let (pull, _) = self.waiters.pop_front()?;
         let holder_seen =
             pull.instance.as_ref().is_some_and(|holder| self.live_instances.contains(holder));
-        let holder: Arc<[String]> = pull.instance.iter().cloned().collect();
-        let mut sent = Vec::new();
-        while sent.len() < pull.count_max.max(1)
+        let holders: Arc<[String]> = pull.instance.iter().cloned().collect();
+        let mut attempts = Vec::new();
+        while attempts.len() < pull.count_max.max(1)
             && let Some((position, next)) = self.ready.pop_first()
         {
-            let until_ms = now_ms.saturating_add(lease_ms);
-            let claim = DeliveryLease {
-                sent_ms: now_ms,
-                deadline_ms: until_ms,
-                holders: Arc::clone(&holder),
-            };
+            let deadline_ms = now_ms.saturating_add(lease_ms);
+            let claim =
+                DeliveryLease { sent_ms: now_ms, deadline_ms, holders: Arc::clone(&holders) };
             let lease = PullLease { attempt: Some(next), claim, holder_seen, deferred_ack: None };
             self.leased.insert(position, lease);
-            sent.push(next);
+            attempts.push(next);
         }
-        Some((pull, sent))
+        Some((pull, attempts))
     }
 
     /// Returns the next time at which a lease expires or a request times out.

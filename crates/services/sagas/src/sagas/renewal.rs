@@ -79,11 +79,11 @@ fn with_current_targets(saga: &SagaSpec, current: &BTreeMap<String, SagaSpec>) -
     let steps = current.get(&saga.name).map_or(&[][..], |saga| &saga.steps);
     for step in &mut saga.steps {
         let Some(new) = steps.iter().find(|new| new.name == step.name) else { continue };
-        if let (SagaAction::Call(to), SagaAction::Call(new)) = (&mut step.action, &new.action) {
-            to.clone_from(new);
+        if let (SagaAction::Call(target), SagaAction::Call(new)) = (&mut step.action, &new.action) {
+            target.clone_from(new);
         }
-        if let (Some(to), Some(new)) = (&mut step.undo, &new.undo) {
-            to.clone_from(new);
+        if let (Some(target), Some(new)) = (&mut step.undo, &new.undo) {
+            target.clone_from(new);
         }
     }
     saga

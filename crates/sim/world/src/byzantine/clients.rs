@@ -48,8 +48,8 @@ impl HonestClients {
         Self((FIRST_CLIENT..FIRST_CLIENT + script.clients).map(client).collect())
     }
 
-    pub(super) fn on_call(&mut self, ctx: &mut PbftSimContext<'_>, op: usize) {
-        let call = &ctx.script.calls[op].item;
+    pub(super) fn on_call(&mut self, ctx: &mut PbftSimContext<'_>, call_index: usize) {
+        let call = &ctx.script.calls[call_index].item;
         let command = match call.call {
             StoreCall::Get { key, .. } => (key, None),
             StoreCall::Put { key, serial } => (key, Some(serial)),
@@ -61,7 +61,7 @@ impl HonestClients {
         }
     }
 
-    /// Replaces each client's backlog with one final call, once faults have ended.
+    /// Replaces each client's backlog with one final read, once faults have ended.
     pub(super) fn on_healed(&mut self, ctx: &mut PbftSimContext<'_>) {
         for client in &mut self.0 {
             client.queue = VecDeque::from([(0, None)]);

@@ -49,7 +49,7 @@ impl AdminClient {
         Ok(apps)
     }
 
-    /// Returns an app's addresses, or none if the app is gone or the daemon is 0.1.0.
+    /// Returns an app's addresses, or none if the app is gone or the daemon is version 0.1.0.
     pub async fn addresses(&self, app: &str) -> ServiceUrls {
         self.app(app).show_addresses().await.unwrap_or_default()
     }
@@ -93,11 +93,11 @@ impl<'a> AppClient<'a> {
     pub fn restart_service(
         self,
         service: &str,
-        files: Option<&RestartBody>,
+        body: Option<&RestartBody>,
     ) -> ResponseFuture<'a, ()> {
         let path = self.path(&format!("/services/{}/restart", percent_encode(service)));
-        discard(match files {
-            Some(files) => self.client.with_body(Method::POST, path, files),
+        discard(match body {
+            Some(body) => self.client.with_body(Method::POST, path, body),
             None => self.client.without_body(Method::POST, path),
         })
     }

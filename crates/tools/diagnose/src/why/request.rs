@@ -30,7 +30,7 @@ const QUIET_PERIOD: Duration = Duration::from_millis(200);
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of lines to read from the whole app.
 const APP_LINES_MAX: usize = 2000;
-/// The time to wait for log records. By default, SDKs export them within five seconds.
+/// The time to wait for log records. By default, OpenTelemetry SDKs export them within 5 s.
 const LOG_EXPORT_TIMEOUT: Duration = Duration::from_secs(6);
 /// The maximum number of response bytes to read.
 const BODY_MAX: usize = 64 << 10;
@@ -117,7 +117,7 @@ pub(super) async fn fetch(
     Ok(response)
 }
 
-/// Returns the SDK error records of a request. Waits for one from `service`, but only if that
+/// Returns a request's OpenTelemetry error logs. Waits for one from `service`, but only if that
 /// service exports logs.
 async fn wait_for_error_records(
     client: &AdminClient,
@@ -251,12 +251,12 @@ mod tests {
     #[test]
     fn resolves_redirects() {
         let from: Uri = "http://shop.localhost:8080/a/b?c".parse().unwrap();
-        for (to, whole) in [
+        for (to, expected) in [
             ("/login", "http://shop.localhost:8080/login"),
             ("c", "http://shop.localhost:8080/a/c"),
             ("https://shop.localhost/", "https://shop.localhost/"),
         ] {
-            assert_eq!(resolve_redirect(&from, to), whole);
+            assert_eq!(resolve_redirect(&from, to), expected);
         }
     }
 
