@@ -103,9 +103,9 @@ fn table(log: &str, cpu_seconds: f64, wall_seconds: f64) -> anyhow::Result<Strin
     let (mut synod_seconds, mut dependency_seconds) = (0.0, 0.0);
     for (package, seconds) in &rows {
         if package.starts_with("synod") {
-            synod_seconds += seconds
+            synod_seconds += seconds;
         } else {
-            dependency_seconds += seconds
+            dependency_seconds += seconds;
         }
     }
     let totals = [

@@ -400,7 +400,7 @@ impl Delivery {
                     .push(DeadRecord { position, first_failure_ms: Some(first_failure_ms) });
             }
             AttemptOutcome::Rejected => {
-                outputs.dead.push(DeadRecord { position, first_failure_ms: None })
+                outputs.dead.push(DeadRecord { position, first_failure_ms: None });
             }
         }
         match self.policy.on_dead {

@@ -175,7 +175,7 @@ impl PaxosNode {
             PaxosMessage::Accept(ballot, value) => self.on_accept(from, ballot, value),
             PaxosMessage::Accepted(ballot) => self.on_accepted(from, ballot),
             PaxosMessage::Refuse(promised) => {
-                self.highest_ballot = self.highest_ballot.max(promised)
+                self.highest_ballot = self.highest_ballot.max(promised);
             }
             PaxosMessage::Chosen(value) => self.choose(value),
         }

@@ -139,7 +139,7 @@ impl ShadowLog {
             ShadowRecord::HardState(state) => self.hard_state = state,
             ShadowRecord::Truncate(last) => self.truncate(last),
             ShadowRecord::SnapshotMarker(position) => {
-                self.snapshot_marker = self.snapshot_marker.max(position)
+                self.snapshot_marker = self.snapshot_marker.max(position);
             }
             ShadowRecord::MaybeLost(position) => self.lost_up_to = position,
         }

@@ -74,7 +74,7 @@ fn removed_member_hint_uses_etcd_flags() {
 fn rejects_join_without_peers() {
     let mut cluster = ProcessCluster::empty();
     cluster.start_as_etcd("n1", &["n1"], &["--initial-cluster-state", "existing"]);
-    let reason = "--initial-cluster names this member only";
+    let reason = "--initial-cluster names only this member";
     cluster.eventually("n1", "the message is logged", || {
         cluster.logs("n1").contains(reason).then_some(())
     });

@@ -148,7 +148,8 @@ fields!(InstanceStatus {
     phase: Phase,
     ready: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    standby: Option<IpAddr>,
+    #[serde(rename = "standby")]
+    standby_address: Option<IpAddr>,
     reason: Option<String>,
     pid: Option<u32>,
     ports: BTreeMap<String, u16>,

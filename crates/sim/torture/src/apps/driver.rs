@@ -299,7 +299,7 @@ impl StepDriver {
                 }
                 (JournalEvent::Term, Some(record)) => record.sigterms.push(at),
                 (JournalEvent::Ended(code), Some(record)) => {
-                    (record.ended, record.exit_code) = (at, Some(code))
+                    (record.ended, record.exit_code) = (at, Some(code));
                 }
                 (event, None) => {
                     anyhow::bail!("the journal has {event:?} of {pid}, which never started")

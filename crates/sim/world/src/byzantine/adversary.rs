@@ -88,7 +88,7 @@ impl Adversary {
                             is_delivered &= client != FIRST_CLIENT + victim;
                         }
                         Lie::WrongReplies if from == client => {
-                            replies::send_false_replies(&mut attacker, request)
+                            replies::send_false_replies(&mut attacker, request);
                         }
                         _ => {}
                     }

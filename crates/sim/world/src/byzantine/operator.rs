@@ -75,7 +75,7 @@ impl PbftCluster<'_> {
         };
         match action {
             OperatorAction::Add => {
-                members.push(settings::roster_member(new_node_id, FakeKey::new(new_node_id, 0)))
+                members.push(settings::roster_member(new_node_id, FakeKey::new(new_node_id, 0)));
             }
             OperatorAction::Rekey { member } => {
                 let key = FakeKey::new(member, old_committee.epoch.next().get() as u32);
