@@ -134,7 +134,7 @@ pub(crate) async fn transition(
         for service in services {
             match goal {
                 ServiceGoal::Replaced => {
-                    client.app(app).restart_service(service, digests.as_ref()).await?
+                    client.app(app).restart_service(service, digests.as_ref()).await?;
                 }
                 ServiceGoal::Stopped => client.app(app).stop_service(service).await?,
             }

@@ -55,7 +55,7 @@ pub fn run(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
     match &args.command {
         EvidenceCommand::List => {
-            list(session, &require_weak_quorum(args.roster.query_members().await?)?, args.output)?
+            list(session, &require_weak_quorum(args.roster.query_members().await?)?, args.output)?;
         }
         EvidenceCommand::Get { member } => {
             get(session, args.roster.query_members().await?, member)?;
@@ -73,7 +73,7 @@ fn list(
     let terminal = session.terminal;
     match output {
         OutputFormat::Json => {
-            terminal.print(&serde_json::to_string_pretty(&list_json(cluster_status))?)?
+            terminal.print(&serde_json::to_string_pretty(&list_json(cluster_status))?)?;
         }
         OutputFormat::Table if cluster_status.evidence.is_empty() => {
             terminal.info(&format!(

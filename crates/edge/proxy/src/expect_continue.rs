@@ -31,7 +31,7 @@ pub(crate) fn forward_interim_responses(request: &mut Request<RequestBody>, stat
             (StatusCode::CONTINUE, Some(continue_tx), _) => drop(continue_tx.send_replace(true)),
             (StatusCode::CONTINUE | StatusCode::SWITCHING_PROTOCOLS, ..) | (_, _, None) => {}
             (status, _, Some(link)) => {
-                link.interim.push(request_number, status, response.headers())
+                link.interim.push(request_number, status, response.headers());
             }
         }
     });

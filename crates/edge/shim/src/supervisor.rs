@@ -522,9 +522,9 @@ impl ShimSupervisor {
         }
         if self.signal_at.is_some_and(|deadline| deadline <= now) && !self.childless {
             if self.stop_reason.is_some() {
-                self.send_stop_signal(now)
+                self.send_stop_signal(now);
             } else {
-                self.stop_leftovers(now)
+                self.stop_leftovers(now);
             }
         }
         if let (Some(deadline), Some(exit)) = (self.write_exit_at, &self.exit)

@@ -64,7 +64,7 @@ pub(crate) async fn undo_saga(
             true => return Ok(SagaRequestOutcome::Running { is_new: false }),
             false if !record.machine.can_be_undone() => return Ok(SagaRequestOutcome::NotUndoable),
             false => {
-                record.machine.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo))
+                record.machine.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo));
             }
         }
         ops.push(Op::Put(Put::new(keyspace, &*key, record.encode())));

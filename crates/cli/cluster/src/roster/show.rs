@@ -18,7 +18,7 @@ pub(super) fn run(
     let terminal = session.terminal;
     match output {
         OutputFormat::Json => {
-            terminal.print(&serde_json::to_string_pretty(&to_json(cluster_status))?)?
+            terminal.print(&serde_json::to_string_pretty(&to_json(cluster_status))?)?;
         }
         OutputFormat::Table => terminal.print(&to_text(cluster_status, &terminal.for_stdout()))?,
     }

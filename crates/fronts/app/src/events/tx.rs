@@ -137,7 +137,7 @@ pub(crate) async fn run(
                 txn.compares.push(keys::revision_compare(&scope, &key, revision));
             }
             TransactionCondition::None(no_match) => {
-                txn.add_condition(&scope, "", no_match.into_append_condition()?)
+                txn.add_condition(&scope, "", no_match.into_append_condition()?);
             }
             TransactionCondition::Stream(StreamCondition { stream, .. }) if stream.is_empty() => {
                 let detail = "a `stream` condition has an empty name: give the name of the stream";

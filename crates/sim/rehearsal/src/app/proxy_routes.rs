@@ -315,7 +315,7 @@ steps = [
             let expected = Listener { service: "rehearsal".into(), port, path: path.into() };
             assert_eq!(
                 (listener, forwards.contains(&forward)),
-                (&expect, true),
+                (&expected, true),
                 "{forward}: {forwards:?}"
             );
         }
