@@ -13,7 +13,7 @@ use crate::DeliveryFailure;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Blocked"))]
 pub struct BlockedStatus {
-    /// The kind of obstacle.
+    /// The reason it is blocked.
     pub cause: BlockCause,
     /// The oldest event that is failing or holds its key. A skip applies to this event by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -25,7 +25,7 @@ pub struct BlockedStatus {
     pub reason: String,
 }
 
-/// The kind of obstacle that blocks a subscription.
+/// The reason a subscription is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]

@@ -95,7 +95,10 @@ impl HasRepr for DataDirectories {
     }
 }
 
-fields!(CallerEnvRef { id: String, node: String });
+/// The name of [`CallerEnvRef`] in the OpenAPI schema, which `fields!` takes from the type.
+type Surroundings = CallerEnvRef;
+
+fields!(Surroundings { id: String, node: String });
 
 words!(JobState {
     Remove = "remove",
