@@ -99,7 +99,7 @@ pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
     // Enter the sandbox between the two async runtimes, because only a single-threaded process can
     // create a user namespace.
     mounts.map_or(Ok(()), |mounts| mounts.enter(&session.data_dir))?;
-    run_app_command(session, start_and_stop(session, args, prepared, is_sandboxed))
+    run_app_command(session, run_test(session, args, prepared, is_sandboxed))
 }
 
 /// Runs the checks and prepares the data. Returns `None` if interrupted.
@@ -136,7 +136,7 @@ async fn stop_idle_daemon(session: &CliSession) -> Result<()> {
     launch::shutdown_if_idle(&AdminClient::new(&session.data_dir.socket()), &session.data_dir).await
 }
 
-async fn start_and_stop(
+async fn run_test(
     session: &CliSession,
     args: &TestArgs,
     prepared: PreparedTest,
@@ -231,7 +231,8 @@ async fn ensure_not_running(session: &CliSession, app: &str, timeout: Duration) 
 
 enum TestOutcome {
     Exited(ExitStatus),
-    Gone,
+    /// The app was removed before it became ready.
+    AppGone,
     Interrupted,
     /// Holds whether all saga steps are safe to repeat.
     SagasChecked(bool),
@@ -247,12 +248,12 @@ async fn run_when_ready(
     interrupts: &mut Interrupts,
 ) -> Result<TestOutcome> {
     let Some(mut watcher) = crate::up::watch_app(session, client, app).await? else {
-        return Ok(TestOutcome::Gone);
+        return Ok(TestOutcome::AppGone);
     };
     let hint = "the app is being stopped, and the command was not run";
     match watcher.wait_until_settled(interrupts, args.wait, hint).await? {
         WaitOutcome::Settled => {}
-        WaitOutcome::Gone => return Ok(TestOutcome::Gone),
+        WaitOutcome::Gone => return Ok(TestOutcome::AppGone),
         WaitOutcome::Interrupted => return Ok(TestOutcome::Interrupted),
     }
     if !sagas.is_empty() {
@@ -286,7 +287,7 @@ fn exit_code(outcome: &TestOutcome) -> Exit {
             Exit::Command(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
         }
         TestOutcome::SagasChecked(true) => Exit::Success,
-        TestOutcome::Gone | TestOutcome::SagasChecked(false) => Exit::Failed,
+        TestOutcome::AppGone | TestOutcome::SagasChecked(false) => Exit::Failed,
         TestOutcome::Interrupted => Exit::Interrupted,
     }
 }

@@ -33,8 +33,8 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Release 0.1.0 declines every request and logs a warning. After `DECLINES_MAX` declines in a row, a peer is probed
-/// only once in `BACKOFF_ROUNDS` rounds.
+/// A peer that runs Synod 0.1.0 declines every probe and logs a warning. After `DECLINES_MAX`
+/// declines in a row, a peer is probed only once in `BACKOFF_ROUNDS` rounds.
 const DECLINES_MAX: u32 = 3;
 const BACKOFF_ROUNDS: u64 = 60;
 
@@ -175,5 +175,6 @@ impl DivergenceMonitor {
 }
 
 fn connected_peers(peers: &TransportHandle) -> impl Iterator<Item = MemberId> {
+    // A peer has a feature level only while it is connected.
     peers.peers().into_iter().filter(|peer| peer.feature_level.is_some()).map(|peer| peer.member)
 }

@@ -18,6 +18,7 @@ pub(crate) enum LeaderRequest {
     LeaseStatus(LeaseId),
     PromoteMember(MemberId),
     RemoveMember(MemberId),
+    /// Transfers leadership.
     Transfer(Option<MemberId>),
     UpdateMember(MemberId, Vec<String>),
 }
@@ -180,9 +181,9 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 fn encode_error(error: &ClusterChangeError, out: &mut Vec<u8>) {
-    let encode_with_member = |kind: u8, encode_with_member: &MemberId, out: &mut Vec<u8>| {
+    let encode_with_member = |kind: u8, member: &MemberId, out: &mut Vec<u8>| {
         out.push(kind);
-        encode_with_member.encode(out);
+        member.encode(out);
     };
     match error {
         ClusterChangeError::Busy | ClusterChangeError::Store(Error::Busy) => out.push(1),

@@ -143,6 +143,7 @@ impl PageFrame {
         PageUrl::new(&format!("/do/{name}")).with("app", &self.app)
     }
 
+    /// Returns whether the user may make changes, such as restarting a service.
     pub(crate) fn may_act(&self) -> bool {
         self.user.role == ConsoleRole::Operator
     }
@@ -194,6 +195,7 @@ impl PageFrame {
         self.running.iter().find(|overview| overview.app == app).map_or(0, failing_service_count)
     }
 
+    /// Returns whether `app` is running. Assumes that it is if the store is unavailable.
     pub(crate) fn is_up(&self, app: &str) -> bool {
         self.store_error.is_some() || self.running.iter().any(|overview| overview.app == app)
     }
@@ -203,14 +205,17 @@ impl PageFrame {
         RANGES.map(|range| (range, self.param("range").unwrap_or(RANGES[0]) == range)).into()
     }
 
+    /// Returns the end of the time window.
     pub(crate) fn until(&self) -> LocalTime {
         LocalTime(self.window.until_us)
     }
 
+    /// Returns the duration of the time window.
     pub(crate) fn length(&self) -> Quantity {
         Quantity::micros(self.window.length_us())
     }
 
+    /// Returns the local time zone's abbreviation.
     pub(crate) fn zone(&self) -> String {
         self.until().zoned().strftime("%Z").to_string()
     }

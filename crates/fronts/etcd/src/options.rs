@@ -1,4 +1,4 @@
-//! Configuration of the etcd front.
+//! Configuration of the etcd-compatible API server.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Determines an app's home node, on which it runs.
 //!
-//! A job's environment reference names its node. Jobs that releases up to 0.2.0 applied without an
-//! environment have no node until the next apply, so their instances determine it.
+//! A job runs on the node that stores its environment variables (see [`CallerEnvRef`]). Synod 0.2.0
+//! and earlier could store a job without that reference. Until such a job is applied again, its
+//! instances determine the node.
 
 use synod_placement::{CallerEnvRef, Job, JobState};
 use synod_spec::App;

@@ -1,5 +1,5 @@
-//! Detects a daemon that runs in the sandbox of `synod test`, where the real `data` is hidden by a
-//! mount.
+//! Detects a daemon that runs in the sandbox of `synod test`, where mounts hide the services' real
+//! `data` directories.
 //!
 //! Each sandbox has a marker mount, so the kernel's mount table identifies it, also after a crash.
 
@@ -26,8 +26,8 @@ pub(crate) fn is_inside() -> bool {
     sandbox_of(std::process::id()).is_some()
 }
 
-/// Returns whether the daemon or its gateway, which restarts it, is in a sandbox that this process
-/// is not in.
+/// Returns whether the daemon or the gateway is in a sandbox that this process is not in. The
+/// gateway matters because it restarts a crashed daemon.
 pub fn is_daemon_in_other_sandbox(data_dir: &DataDir) -> bool {
     let own_sandbox = sandbox_of(std::process::id());
     let gateway = marker(data_dir).exists().then(|| gateway_pid(data_dir)).flatten();

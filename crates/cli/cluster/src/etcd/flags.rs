@@ -270,9 +270,9 @@ fn find_flag(name: &str) -> Option<&'static (&'static str, bool, FlagSupport)> {
         ("experimental", true, Ignored("an experimental etcd feature"));
     known(name).or_else(|| {
         let rest = name.strip_prefix(EXPERIMENTAL_PREFIX)?;
-        let is_switch = ["enable", "initial-corrupt", "compact-hash-check-enabled", "memory"];
+        let switch_prefixes = ["enable", "initial-corrupt", "compact-hash-check-enabled", "memory"];
         known(rest).or_else(|| {
-            let is_switch = is_switch.iter().any(|start| rest.starts_with(start));
+            let is_switch = switch_prefixes.iter().any(|prefix| rest.starts_with(prefix));
             Some(if is_switch { &EXPERIMENTAL_SWITCH } else { &EXPERIMENTAL_FLAG })
         })
     })
@@ -350,8 +350,8 @@ mod tests {
         assert_eq!(flags.ignored, ["ETCD_VERSION: unknown variable"]);
     }
 
-    /// Guards against etcd's GHSA-3wh4-j44w-pg92 (E16), where revocation lists were silently
-    /// ignored if HTTP had its own port.
+    /// Guards against etcd's GHSA-3wh4-j44w-pg92 (E16 in `docs/internals/etcd-bugs.md`), where
+    /// revocation lists were silently ignored if HTTP had its own port.
     #[test]
     fn rejects_unsafe_and_malformed_flags() {
         for (arg, part) in [

@@ -8,16 +8,17 @@ use synod_pbft::{Epoch, EpochChain, Handover, Hash, PbftOverview, PeerOverview};
 /// A member's self-reported status. Only its certificates, evidence and handovers can be verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PbftMemberReport {
-    /// The cluster's identity: the digest of its founding roster.
+    /// The cluster's identity: the digest of its initial member list.
     pub cluster: Hash,
     pub overview: PbftOverview,
-    /// The first handovers from the requested epoch on.
+    /// One page of handovers, starting at the requested epoch. Each proves that an epoch has ended
+    /// and lists the next epoch's members.
     pub handovers: Vec<Handover>,
 }
 
 impl PbftMemberReport {
-    /// The page size, since each handover contains a whole roster. A client that gets a full page
-    /// requests the next one.
+    /// The page size, since each handover contains a whole member list. A client that gets a full
+    /// page requests the next one.
     pub const HANDOVERS_MAX: usize = 16;
 
     /// Creates the report for a client that knows the epochs up to `known_epoch`.

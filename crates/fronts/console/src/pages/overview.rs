@@ -155,12 +155,13 @@ impl ProblemCard {
         let local_service = service.filter(|_| app == frame.app);
         let mut reasons: Vec<ProblemReason> = cause.reasons.into_iter().map(to_reason).collect();
         let mut previous_link = None;
-        for to_reason in reasons.iter_mut().filter(|to_reason| to_reason.details.is_some()) {
+        // Omit a link that repeats the previous one.
+        for reason in reasons.iter_mut().filter(|reason| reason.details.is_some()) {
             if previous_link
-                .replace(to_reason.details.clone())
-                .is_some_and(|before| before == to_reason.details)
+                .replace(reason.details.clone())
+                .is_some_and(|before| before == reason.details)
             {
-                to_reason.details = None;
+                reason.details = None;
             }
         }
         Self {

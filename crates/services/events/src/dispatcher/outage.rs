@@ -17,13 +17,14 @@ pub(super) struct OutageQueue {
     backoff: Duration,
     /// The time of the next probe, or `None` while a probe is in flight.
     next_probe_ms: Option<u64>,
+    /// Why the service is unavailable, or `None` if there is no outage.
     reason: Option<String>,
 }
 
 impl OutageQueue {
     /// Queues an attempt that found no instance, and schedules a probe.
-    pub(super) fn on_unavailable(&mut self, now_ms: u64, sent: DeliveryAttempt, reason: String) {
-        self.waiting.insert(sent.position, sent);
+    pub(super) fn on_unavailable(&mut self, now_ms: u64, attempt: DeliveryAttempt, reason: String) {
+        self.waiting.insert(attempt.position, attempt);
         self.reason = Some(reason);
         self.backoff = BACKOFF.after(self.backoff);
         self.next_probe_ms =
@@ -36,9 +37,9 @@ impl OutageQueue {
     }
 
     /// Queues the attempt if the service is unavailable. Returns whether it was queued.
-    pub(super) fn try_defer(&mut self, sent: DeliveryAttempt) -> bool {
+    pub(super) fn try_defer(&mut self, attempt: DeliveryAttempt) -> bool {
         if self.reason.is_some() {
-            self.waiting.insert(sent.position, sent);
+            self.waiting.insert(attempt.position, attempt);
         }
         self.reason.is_some()
     }
@@ -46,7 +47,7 @@ impl OutageQueue {
     /// Removes and returns the attempt to send as a probe, if a probe is due.
     pub(super) fn take_probe(&mut self, now_ms: u64) -> Option<DeliveryAttempt> {
         self.next_probe_ms.take_if(|probe_ms| *probe_ms <= now_ms)?;
-        self.waiting.pop_first().map(|(_, sent)| sent)
+        self.waiting.pop_first().map(|(_, attempt)| attempt)
     }
 
     /// Makes the next probe due at once, for example because the target has changed.

@@ -1,4 +1,6 @@
 //! Delayed events that are due at the same time.
+//!
+//! Expected deliveries are written as `SUBSCRIPTION EVENT_ID ATTEMPT`.
 
 use synod_events::{
     CloudEvent, cancel_delayed, list_delayed, timer_index_put, timer_put, with_batch_index,
@@ -43,6 +45,7 @@ async fn simultaneous_timers_fire_in_publish_order() {
 async fn cancelled_and_rejected_timers_do_not_affect_the_others() {
     let mut harness = EventsHarness::new(WILDCARD_SUBSCRIPTION).await;
     let keyspace = harness.keyspace().await;
+    // This event gets the id `taken/1`, so the timer with that id is rejected as a duplicate.
     harness.publish("taken", "1").await;
     schedule(&harness, DUE_MS, &["z", "taken/1", "cancelled", "b"]).await;
     let listed = list_delayed(&*harness.store, keyspace, None, 1).await.unwrap();

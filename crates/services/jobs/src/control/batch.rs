@@ -8,7 +8,7 @@ use crate::keys::{self, CorruptValueError};
 use crate::mirror::{MirroredApp, Versioned};
 use crate::retained_directories::RetainedDirectories;
 
-/// The smallest transaction that lets the loop make progress: its guards and one action.
+/// The smallest transaction that lets the control loop make progress: one action and its compares.
 const MIN_OPS: usize = 8;
 
 pub(super) struct ActionBatch {
@@ -28,8 +28,8 @@ impl ActionBatch {
         self.compares.push(unchanged_condition(key, job.revision));
     }
 
-    /// Whether another action fits. Each adds up to two operations or compares, and the epoch needs
-    /// one compare.
+    /// Whether another action fits. Each adds up to two operations or compares, and one compare is
+    /// reserved for the control loop's fencing token (its epoch).
     pub(super) fn has_capacity(&self) -> bool {
         self.ops.len().max(self.compares.len() + 1) + 3 <= self.max_ops
     }

@@ -1,4 +1,6 @@
 //! Step kinds, and the requests that services receive.
+//!
+//! Test name prefixes such as `s11` number failures known from other saga engines; see `main.rs`.
 
 use std::time::Duration;
 

@@ -63,7 +63,7 @@ impl AppHistory {
 /// earlier run.
 ///
 /// Exit events have no instance id, so this compares times: the output predates the failed version,
-/// or another failure in its slot lies in between.
+/// or the same replica slot had another crash between the output and the last crash.
 fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -> bool {
     let is_running = |id: &str| {
         let mut statuses = service.instances.iter().filter_map(|(_, status)| status.as_ref());
@@ -75,13 +75,13 @@ fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -
     };
     let printed_ms = line.at_us / 1000;
     // Only a version's first run can print before the timeline records the deployment.
-    let is_first = service.instances.iter().all(|(instance, _)| instance.restarts < 2);
-    let is_older = printed_ms + if is_first { TIMELINE_LAG_MS } else { 0 } < changed_ms;
+    let is_first_run = service.instances.iter().all(|(instance, _)| instance.restarts < 2);
+    let predates_change = printed_ms + if is_first_run { TIMELINE_LAG_MS } else { 0 } < changed_ms;
     let slot = format!("{}/{} ", line.service, line.slot);
-    let is_between =
+    let crashed_after_output =
         |crash: &InstanceCrash| crash.at_ms >= printed_ms && crash.text.starts_with(&slot);
-    is_older && changed_ms < last.at_ms
-        || last.text.starts_with(&slot) && earlier_crashes.iter().any(is_between)
+    predates_change && changed_ms < last.at_ms
+        || last.text.starts_with(&slot) && earlier_crashes.iter().any(crashed_after_output)
 }
 
 /// Returns an app's events of one kind, oldest first, or nothing if the request fails.
@@ -116,7 +116,7 @@ fn crashes(service: &ServiceFacts, exits: &[TimelineEvent]) -> Vec<InstanceCrash
         .filter(|exit| exit.is_about(name) && !exit.text.contains("ended as it should"));
     let recorded =
         recorded.map(|exit| InstanceCrash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
-    let last = service.instances.iter().flat_map(|(instance, status)| {
+    let from_statuses = service.instances.iter().flat_map(|(instance, status)| {
         let current = status.as_ref().and_then(|status| status.exit.as_ref());
         let exits = current.into_iter().chain(&instance.previous_exit).filter(|exit| exit.failure);
         exits.map(move |exit| InstanceCrash {
@@ -124,7 +124,7 @@ fn crashes(service: &ServiceFacts, exits: &[TimelineEvent]) -> Vec<InstanceCrash
             text: format!("{name}/{} {}", instance.slot, exit.cause),
         })
     });
-    let mut crashes: Vec<_> = recorded.chain(last).collect();
+    let mut crashes: Vec<_> = recorded.chain(from_statuses).collect();
     crashes.sort_unstable();
     // Compare only the `service/slot` prefix, because earlier releases worded the cause differently.
     crashes.dedup_by(|a, b| {
