@@ -145,7 +145,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         watcher.follow_logs(logs_since).await?;
     }
     if args.detach {
-        let hint = "`synod why` suggests a fix; running instances keep running; fix the failure or \
+        let hint = "run `synod why` for the cause. Running instances keep running. Fix the failure or \
              revert the change, then run `synod up` again; `synod down` stops the app";
         return match watcher.wait_until_settled(&mut interrupts, args.wait, hint).await? {
             WaitOutcome::Settled => Ok(Exit::Success),

@@ -244,7 +244,7 @@ fn status_reason(status: &SubscriptionStatus) -> String {
         return wait_reason.clone();
     }
     if let [first, ..] = status.held.as_slice() {
-        return format!("event {first} holds its key until it is retried or skipped");
+        return format!("event {first} blocks later events until it is retried or skipped");
     }
     match &status.failure {
         Some(failure) if status.position < failure.position => {

@@ -94,8 +94,8 @@ mod tests {
         assert_eq!(check(Ready, S::Starting, None).unwrap(), "stock is not ready (1 of 2)");
         assert_eq!(check(Ready, S::Stopping, None).unwrap(), "stock is stopped");
         assert_eq!(check(Done, S::Running, None).unwrap(), "task stock is not done");
-        let reason = "exited with code 3, retried after 4s";
-        let failed = "task stock failed: exited with code 3, retried after 4s";
+        let reason = "exited with code 3, retrying after 4s";
+        let failed = "task stock failed: exited with code 3, retrying after 4s";
         assert_eq!(check(Done, S::Failed, Some(reason)).unwrap(), failed);
     }
 }

@@ -212,5 +212,5 @@ pub(crate) fn retry_message(job: &Job, held: &Instance) -> Option<String> {
         return Some(format!("{}, {}", exit.cause, given_up_message(held.failures)));
     }
     let wait = format_delay(backoff(&job.spec.restart, held.failures));
-    Some(format!("{}, retried after {wait}", exit.cause))
+    Some(format!("{}, retrying after {wait}", exit.cause))
 }

@@ -41,7 +41,8 @@ const MIN_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// start exit sooner, and so never appear ready.
 const UNPROBED_READY_DELAY: Duration = Duration::from_millis(500);
 /// A common reason why a program never listens.
-const STDIN_HINT: &str = "; if it waits for the end of its standard input, set stdin = \"closed\"";
+const STDIN_HINT: &str =
+    "; it may still be starting; if it is waiting for input, set stdin = \"closed\"";
 
 /// The health of an instance according to its probes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -73,7 +73,7 @@ pub(crate) enum DialError {
     TimedOut,
     #[error(transparent)]
     WrongKey(#[from] WrongKeyError),
-    #[error("the address leads to another member: correct it, or the directories were exchanged")]
+    #[error("the address leads to another member: correct it, or the directories were swapped")]
     WrongMember,
 }
 

@@ -28,7 +28,7 @@ pub(crate) fn address_change_hint(config: &MemberConfig, member: &Member) -> Opt
         if let Some(other) = member.peer_name_at(urls) {
             return format!(
                 "this directory belongs to the member at {old}, but it was started at {new}, the \
-                 address of member {other}. If the directories were exchanged, stop both members and \
+                 address of member {other}. If the directories were swapped, stop both members and \
                  exchange them back. If the addresses were, see `synod member readdress --help`"
             );
         }

@@ -57,9 +57,10 @@ impl BlockedStatus {
                 };
                 (BlockCause::Waiting, reason)
             }
-            (None, Some((position, record))) if record.is_held => {
-                (BlockCause::Held, format!("event {position} holds its key as a dead letter"))
-            }
+            (None, Some((position, record))) if record.is_held => (
+                BlockCause::Held,
+                format!("event {position} is a dead letter that blocks later events"),
+            ),
             (None, Some((position, _))) => {
                 let reason = match last_failure(position) {
                     Some(DeliveryFailure { attempt, reason, .. }) => {

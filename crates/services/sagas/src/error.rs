@@ -53,7 +53,7 @@ impl SagaError {
     pub(crate) fn not_found(id: &str) -> Self {
         let hint = match id.contains('.') {
             true => String::new(),
-            false => format!("; an id begins with the saga's name, as in checkout.{id}"),
+            false => format!("; an id starts with the saga's name and a dot, as in NAME.{id}"),
         };
         Self::NotFound { id: id.to_owned(), hint }
     }

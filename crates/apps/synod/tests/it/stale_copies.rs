@@ -290,8 +290,7 @@ async fn detects_swapped_directories() {
             cluster.start(name, &[]);
         }
         if is_swapped {
-            cluster
-                .wait_for_log("n2", "the address of member n2. If the directories were exchanged");
+            cluster.wait_for_log("n2", "the address of member n2. If the directories were swapped");
         }
     }
     assert_eq!(count_keys(&cluster, "n2").await, 5);

@@ -35,7 +35,7 @@ fn backoff_doubles_and_reports_cause() {
         assert_eq!(model.wake_at_ms, Some(model.now_ms + wait * BACKOFF_MIN_MS));
         let summary = model.summary();
         assert_eq!(summary.state, ServiceState::Failed);
-        let reason = format!("exited with code 3, retried after {wait}s");
+        let reason = format!("exited with code 3, retrying after {wait}s");
         assert_eq!(summary.reason, Some(reason));
         model.now_ms = model.wake_at_ms.unwrap();
         model.step();

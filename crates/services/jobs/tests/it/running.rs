@@ -47,7 +47,7 @@ async fn waiting_instance_reports_reason() {
     let seed = task("seed");
     let web = needs(service("web"), &[("seed", NeedCondition::Done)]);
     cluster.jobs.apply(&app("shop", [seed, web])).await.unwrap();
-    let line = "task seed failed: exited with code 3, retried after 1s";
+    let line = "task seed failed: exited with code 3, retrying after 1s";
     let has_reason = |status: &synod_jobs::AppStatus| {
         let web = status.services.iter().find(|service| service.name == "web").unwrap();
         web.instances.iter().any(|report| report.instance.wait_reasons == [line])

@@ -75,7 +75,7 @@ fn check_quorum(cluster: &[PolledMember]) -> DoctorFinding {
     let (voters, inaccessible) =
         (count(|_| true), count(|outcome| matches!(outcome, MemberPollOutcome::Inaccessible(_))));
     let needed = voters / 2 + 1;
-    let mut summary = format!("{responding_count} of {voters} voters respond, {needed} are needed");
+    let mut summary = format!("{responding_count} of {voters} voters respond, quorum is {needed}");
     let has_quorum = responding_count + inaccessible >= needed;
     let mut all_reachable = true;
     for polled in cluster {
@@ -241,7 +241,7 @@ fn check_size(cluster: &[PolledMember]) -> DoctorFinding {
     match voters {
         1 => DoctorFinding::warning(
             "size",
-            format!("{summary}; three tolerate the loss of one, and {add_hint}"),
+            format!("a single voter tolerates no failure; three tolerate one, and {add_hint}"),
         ),
         even if even % 2 == 0 => {
             let fewer = even.saturating_sub(1);

@@ -101,7 +101,7 @@ fn sync_latency(directory: &Path) -> Result<DoctorFinding> {
     times.sort_unstable();
     let (median, p99) = (times[times.len() / 2], times[times.len() * 99 / 100]);
     let summary = format!(
-        "a write is durable after {:.1} ms, 1 in 100 after {:.1} ms",
+        "fsync takes {:.1} ms, p99 {:.1} ms",
         median.as_secs_f64() * 1000.0,
         p99.as_secs_f64() * 1000.0
     );
