@@ -8,6 +8,7 @@
 
 mod apps;
 mod cluster;
+mod config;
 mod console;
 mod daemon;
 mod events;
@@ -27,6 +28,10 @@ pub use apps::{
 pub use cluster::{
     ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer, MemberAddition, MemberList,
     MemberParams, MemberStatus, MemberUpdate, RevisionSkip, SlowWriteTiming, WITHOUT_QUORUM_HEADER,
+};
+pub use config::{
+    ConfigChangeResponse, ConfigDetails, ConfigHistory, ConfigList, ConfigOverview,
+    ConfigRollbackBody, ConfigSetBody, ConfigVersionInfo, ConfigVersionParams,
 };
 pub use console::{ConsoleLink, ConsoleRole, ConsoleUser};
 pub use daemon::{

@@ -5,6 +5,7 @@
 
 mod apps;
 mod cluster;
+mod config;
 mod daemon;
 mod events;
 mod sagas;
