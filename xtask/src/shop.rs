@@ -17,18 +17,25 @@ pub(crate) fn build(root: &Path, profile: &str) -> anyhow::Result<PathBuf> {
     Ok(program.parent().context("the shop's program has no directory")?.to_owned())
 }
 
-/// Builds and starts the shop with `synod test`, and places orders.
+/// Builds and starts the shop with `synod test`, and places orders. Then changes its prices and
+/// its key under load.
 pub(crate) fn run(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcome> {
     if build::find_program("python3").is_none() {
         eprintln!("== python3 IS NOT INSTALLED, and the shop needs it");
         return Ok(CheckOutcome::Skipped);
     }
     let dir = tempfile::tempdir()?;
-    CheckOutcome::from_command(
+    let orders = CheckOutcome::from_command(
         Command::new(synod)
             .args(["test", "examples/shop/app.toml", "--profile", "dev", "--", "sh", "-c", CHECKS])
             .env("SYNOD_DATA_DIR", dir.path().join("data"))
             .env("SYNOD_GATEWAY_PORT", "0")
             .current_dir(root),
+    )?;
+    if orders != CheckOutcome::Passed {
+        return Ok(orders);
+    }
+    CheckOutcome::from_command(
+        Command::new("python3").arg("examples/shop/reconfigure.py").arg(synod).current_dir(root),
     )
 }

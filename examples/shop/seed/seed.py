@@ -10,12 +10,12 @@ import urllib.error
 import urllib.request
 
 GOODS = [
-    # sku, title, price in cents, how many
-    ("lamp", "Desk lamp, brass", 6_900, 12),
-    ("mug", "Mug, stoneware", 1_450, 40),
-    ("notebook", "Notebook, dotted, A5", 1_200, 80),
-    ("sticker", "Sticker, round", 150, 1_000_000),
-    ("tea", "Green tea, 100 g", 890, 60),
+    # sku, title, how many
+    ("lamp", "Desk lamp, brass", 12),
+    ("mug", "Mug, stoneware", 40),
+    ("notebook", "Notebook, dotted, A5", 80),
+    ("sticker", "Sticker, round", 1_000_000),
+    ("tea", "Green tea, 100 g", 60),
 ]
 
 
@@ -36,8 +36,8 @@ def put_unless_there(stock_url, sku, good):
 
 
 def main():
-    for sku, title, price_cents, quantity in GOODS:
-        good = {"title": title, "price_cents": price_cents, "quantity": quantity}
+    for sku, title, quantity in GOODS:
+        good = {"title": title, "quantity": quantity}
         done = put_unless_there(os.environ["STOCK_URL"], sku, good)
         line = {"ts": int(time.time() * 1000), "level": "info", "msg": done, "sku": sku}
         print(json.dumps(line), flush=True)

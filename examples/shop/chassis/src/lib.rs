@@ -5,6 +5,7 @@
 //! the URL of Synod, which stores its events, from `SYNOD_URL`.
 
 mod client;
+mod files;
 pub mod log;
 mod problem;
 mod saga;
@@ -13,6 +14,7 @@ mod streams;
 mod trace;
 
 pub use client::{CallError, JsonClient};
+pub use files::read_file;
 pub use problem::ProblemResponse;
 pub use saga::SagaId;
 pub use serve::{exit, serve};

@@ -39,3 +39,9 @@ impl IntoResponse for ProblemResponse {
         (self.status, Json(json!({ "detail": self.detail }))).into_response()
     }
 }
+
+impl From<std::io::Error> for ProblemResponse {
+    fn from(error: std::io::Error) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+    }
+}

@@ -3,14 +3,17 @@
 //!
 //! - `POST /charges`: charges a card for a saga
 //! - `POST /refunds`: refunds the charge
+//! - `GET /receipts/{receipt}`: checks the signature of a charge's receipt
 //!
 //! Each payment is a stream in Synod, and a charge must be its first event. A repeated charge
 //! therefore takes the money only once, and a charge that arrives after its refund takes none.
 
+mod receipt;
+
 use std::process::ExitCode;
 
-use axum::extract::State;
-use axum::routing::post;
+use axum::extract::{Path, State};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -29,7 +32,7 @@ async fn main() -> ExitCode {
 
 fn router(payments: StreamClient) -> Router {
     let router = Router::new().route("/charges", post(charge)).route("/refunds", post(refund));
-    router.with_state(payments)
+    router.route("/receipts/{receipt}", get(check_receipt)).with_state(payments)
 }
 
 #[derive(Serialize)]
@@ -66,7 +69,12 @@ async fn charge(
     let taken = (format!("{saga}/taken"), PaymentEvent::Taken { cents: total_cents });
     let position = payments.append(&format!("payment-{saga}"), Some(0), &[taken]).await?;
     log::info("paid", fields);
-    Ok(Json(json!({ "id": format!("P{position}") })))
+    let id = format!("P{position}");
+    Ok(Json(json!({ "id": id, "receipt": receipt::sign(&id)? })))
+}
+
+async fn check_receipt(Path(receipt): Path<String>) -> Result<Json<Value>, ProblemResponse> {
+    Ok(Json(json!({ "valid": receipt::is_valid(&receipt)? })))
 }
 
 async fn refund(

@@ -30,7 +30,6 @@ pub(crate) enum StockEvent {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct StockItem {
     pub(crate) title: String,
-    pub(crate) price_cents: u64,
     pub(crate) quantity: u64,
 }
 
@@ -108,7 +107,7 @@ mod tests {
     fn sample_inventory() -> Inventory {
         let mut inventory = Inventory::default();
         for (sku, quantity) in [("mug", 3), ("tea", 5)] {
-            let good = StockItem { title: sku.into(), price_cents: 100, quantity };
+            let good = StockItem { title: sku.into(), quantity };
             inventory.apply(StockEvent::Set { sku: sku.into(), good });
         }
         inventory

@@ -1,14 +1,17 @@
 //! The stock service, which tracks goods and reservations.
 //!
-//! - `GET /goods`: lists all goods by stock-keeping unit
+//! - `GET /goods`: lists the goods that have a price, by stock-keeping unit
 //! - `PUT /goods/{sku}`: sets a good; with `If-None-Match: *`, only if it does not exist
 //! - `POST /reservations`: reserves all lines of an order for a saga, or none
 //! - `POST /reservations/undo`: releases the reservation
+//! - `POST /reload`: reads the prices again, as SIGHUP does
 //!
 //! Every change is an event in Synod's `stock` stream. Replaying the events yields the inventory.
 
 mod inventory;
+mod prices;
 
+use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -22,24 +25,26 @@ use shop_chassis::{CallError, JsonClient, ProblemResponse, SagaId, StreamClient,
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::inventory::{Inventory, ReservationLine, StockEvent, StockItem};
+use crate::prices::PriceList;
 
 const STREAM: &str = "stock";
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    exit(match JsonClient::synod() {
-        Ok(synod) => {
-            serve(router(StockState { streams: StreamClient(synod), inventory: Arc::default() }))
-                .await
-        }
-        Err(error) => Err(error),
-    })
+    exit(run().await)
+}
+
+async fn run() -> io::Result<()> {
+    let streams = StreamClient(JsonClient::synod()?);
+    let prices = PriceList::watch()?;
+    serve(router(StockState { streams, inventory: Arc::default(), prices })).await
 }
 
 #[derive(Clone)]
 struct StockState {
     streams: StreamClient,
     inventory: Arc<Mutex<Inventory>>,
+    prices: PriceList,
 }
 
 impl StockState {
@@ -76,16 +81,26 @@ fn router(stock: StockState) -> Router {
         .route("/goods/{sku}", put(set))
         .route("/reservations", post(reserve))
         .route("/reservations/undo", post(release))
+        .route("/reload", post(reload))
         .with_state(stock)
 }
 
 async fn list(State(stock): State<StockState>) -> Result<Json<Value>, ProblemResponse> {
     let inventory = stock.inventory().await?;
-    let goods = inventory.goods.iter().map(|(sku, good)| {
-        let StockItem { title, price_cents, quantity } = good;
-        json!({ "sku": sku, "title": title, "price_cents": price_cents, "quantity": quantity })
+    let prices = stock.prices.current();
+    let goods = inventory.goods.iter().filter_map(|(sku, good)| {
+        let StockItem { title, quantity } = good;
+        let price_cents = prices.get(sku)?;
+        Some(
+            json!({ "sku": sku, "title": title, "price_cents": price_cents, "quantity": quantity }),
+        )
     });
     Ok(Json(goods.collect()))
+}
+
+async fn reload(State(stock): State<StockState>) -> Result<StatusCode, ProblemResponse> {
+    stock.prices.reload()?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn set(
