@@ -34,6 +34,8 @@
 
 mod backoff;
 mod candidate;
+mod change_note;
+mod control_keyspace;
 mod epoch;
 mod lease;
 mod list;
@@ -43,6 +45,8 @@ mod record_watcher;
 
 pub use backoff::StoreBackoff;
 pub use candidate::LoopCandidate;
+pub use change_note::ChangeNote;
+pub use control_keyspace::ControlKeyspace;
 pub use epoch::{Epoch, RoundError};
 pub use lease::renew;
 pub use list::{RangeListing, list};
