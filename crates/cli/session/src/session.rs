@@ -16,6 +16,13 @@ pub struct CliSession {
 }
 
 impl CliSession {
+    /// Returns the login name to record as the author of a change.
+    #[must_use]
+    pub fn author(&self) -> Option<String> {
+        let mut names = ["USER", "LOGNAME"].into_iter().flat_map(std::env::var);
+        names.find(|name| !name.is_empty())
+    }
+
     /// Runs `request`, and retries it if the daemon exits or restarts meanwhile. `request` must be
     /// idempotent.
     pub async fn with_retry<T>(&self, request: impl AsyncFnMut() -> Result<T>) -> Result<T> {

@@ -246,7 +246,18 @@ fn read_top_level_tables(reader: &ManifestReader<'_>, path: &Path, root: &TomlNo
     let schedules = by_name(schedules, |schedule| &schedule.name);
     let retention = read_retention(reader, section.get("events"));
     let (name, path, retention) = (name?, path.to_owned(), retention?);
-    Some(App { name, path, services, routes, subscriptions, sagas, schedules, retention })
+    Some(App {
+        name,
+        path,
+        services,
+        routes,
+        subscriptions,
+        sagas,
+        schedules,
+        retention,
+        configs: BTreeMap::new(),
+        secrets: BTreeMap::new(),
+    })
 }
 
 fn by_name<T>(items: impl Iterator<Item = T>, name: fn(&T) -> &str) -> BTreeMap<String, T> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use synod_shell::{SplitWordsError, is_assignment, split_words};
-use synod_spec::{Kind, Port, Service, Template, TemplateSegment, resolve_path};
+use synod_spec::{Kind, Port, Reload, Service, Template, TemplateSegment, resolve_path};
 use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::data::read_data;
@@ -147,6 +147,8 @@ pub(crate) fn read_service<'a>(
         restart: restart?,
         stop: stop?,
         update_order: None,
+        files: BTreeMap::new(),
+        reload: Reload::Roll,
     };
     if let Some(node) = section.get("update") {
         service.update_order = read_update(scope, node, &service)?;

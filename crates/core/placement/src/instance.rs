@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use crate::Bindings;
+
 /// One run of a service in a slot. Only the control plane writes it.
 ///
 /// A restart creates a new instance in the same slot. Only `desired`, `on_standby` and
@@ -84,6 +86,10 @@ pub struct InstanceStatus {
     /// For an instance restarted after a crash, whether its files are unmodified since the app was
     /// applied.
     pub files_unchanged: bool,
+    /// The versions of the configurations and secrets that the instance has.
+    pub bindings: Bindings,
+    /// The reason that `bindings` is behind the job's.
+    pub reload_error: Option<String>,
     pub exit: Option<Exit>,
 }
 

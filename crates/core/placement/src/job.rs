@@ -2,14 +2,15 @@
 
 use synod_spec::Service;
 
-use crate::DataDirectories;
+use crate::{Bindings, DataDirectories};
 
 /// One service of an app, as the store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     pub app: String,
     pub spec: Service,
-    /// A digest of `spec` and the build output. Instances of another version are replaced.
+    /// A digest of `spec`, the build output and `values_digest`. Instances of another version are
+    /// replaced.
     pub version: String,
     /// Incremented by every restart, including those for edited files. Instances with a lower nonce
     /// are replaced.
@@ -24,6 +25,11 @@ pub struct Job {
     pub environment: Option<CallerEnvRef>,
     /// The data directories, if `spec` has data.
     pub directories: DataDirectories,
+    /// The versions of the configurations and secrets that `spec` names.
+    pub bindings: Bindings,
+    /// A digest of the bound values that only a restart can change. It covers the version numbers
+    /// of secrets, never their values.
+    pub values_digest: Option<String>,
 }
 
 /// A reference to the saved environment of the command that applied the manifest. The contents

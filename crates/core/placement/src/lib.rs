@@ -10,6 +10,7 @@
 //! lost action is simply planned again.
 
 mod backoff;
+mod bindings;
 mod directories;
 mod instance;
 mod job;
@@ -23,6 +24,7 @@ mod reconcile;
 mod summary;
 
 pub use backoff::NEVER_MS;
+pub use bindings::{Bindings, ConfigBinding, SecretBinding};
 pub use directories::DataDirectories;
 pub use instance::{Desired, Exit, ExitCause, Instance, InstanceStatus, Phase};
 pub use job::{CallerEnvRef, Job, JobState};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::Template;
+use crate::{ConfigSpec, FileSource, Reload, SecretSource, Template};
 
 /// An app with every default filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +24,10 @@ pub struct App {
     /// The cron schedules by name.
     pub schedules: BTreeMap<String, Schedule>,
     pub retention: Retention,
+    /// The configurations by name.
+    pub configs: BTreeMap<String, ConfigSpec>,
+    /// The secrets by name.
+    pub secrets: BTreeMap<String, SecretSource>,
 }
 
 /// Limits on an app's stored events. The newest events that fit all limits are kept.
@@ -60,6 +64,9 @@ pub struct Service {
     /// The absolute paths of env files. Later files override earlier ones, and `env` overrides them
     /// all.
     pub env_files: Vec<PathBuf>,
+    /// The files below `$SYNOD_FILES`, by relative path. A path may include directories.
+    pub files: BTreeMap<String, FileSource>,
+    pub reload: Reload,
     /// The user that instances run as; `None` for the daemon's user.
     pub user: Option<String>,
     /// The absolute paths of files and directories that an instance depends on, in addition to

@@ -4,6 +4,7 @@
 //! `app.toml`. Crates that only use the types depend on this crate and not on the parser.
 
 mod app;
+mod config;
 mod install;
 mod path;
 mod probe;
@@ -16,6 +17,7 @@ pub use app::{
     ProbeAction, Protocol, ROUTE_TIMEOUT, Restart, Retention, Route, RouteTarget, SagaAction,
     SagaSpec, SagaStep, Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
 };
+pub use config::{ConfigFormat, ConfigSource, ConfigSpec, FileSource, Reload, SecretSource};
 pub use install::is_install_only;
 pub use path::resolve_path;
 pub use probe::ProbeRole;

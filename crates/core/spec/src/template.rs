@@ -72,6 +72,12 @@ fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str, reference_next: bool) -
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemplateSegment {
     AppName,
+    /// `${config.<name>}` or `${config.<name>.<key>}`: a configuration, or a value in it.
+    Config {
+        name: String,
+        /// A dotted path. It is empty for the whole document.
+        key: String,
+    },
     /// `${env.NAME}` or `${env.NAME:-default}`: a variable of the caller's environment.
     Env {
         name: String,
@@ -91,6 +97,12 @@ pub enum TemplateSegment {
         route: String,
         part: EndpointPart,
     },
+    /// `${secret.<name>}` or `${secret.<name>.previous}`.
+    Secret {
+        name: String,
+        /// Selects the value before the rotation in progress. It is empty outside a rotation.
+        previous: bool,
+    },
     /// `${service.<name>.url|host|port}` or `${service.<name>.<port>.url|host|port}`: a stable
     /// loopback address, balanced over the service's ready instances.
     Service {
@@ -105,6 +117,8 @@ impl fmt::Display for TemplateSegment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AppName => f.write_str("${app.name}"),
+            Self::Config { name, key } if key.is_empty() => write!(f, "${{config.{name}}}"),
+            Self::Config { name, key } => write!(f, "${{config.{name}.{key}}}"),
             Self::Env { name, default: None } => write!(f, "${{env.{name}}}"),
             Self::Env { name, default: Some(default) } => write!(f, "${{env.{name}:-{default}}}"),
             Self::InstanceId => f.write_str("${instance.id}"),
@@ -112,6 +126,8 @@ impl fmt::Display for TemplateSegment {
             Self::InstanceSlot => f.write_str("${instance.slot}"),
             Self::Literal(text) => f.write_str(text),
             Self::Route { route, part } => write!(f, "${{route.{route}.{part}}}"),
+            Self::Secret { name, previous: false } => write!(f, "${{secret.{name}}}"),
+            Self::Secret { name, previous: true } => write!(f, "${{secret.{name}.previous}}"),
             Self::Service { service, port, part } => {
                 write!(f, "${{service.{service}.{port}.{part}}}")
             }

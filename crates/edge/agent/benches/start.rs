@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use synod_agent::{Agent, AgentOptions, GatewayProgress};
 use synod_jobs::{AppRecord, AppState, keys};
-use synod_placement::{DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase};
-use synod_spec::{App, Health, Kind, Restart, Service, Stop, Template, TemplateSegment};
+use synod_placement::{
+    Bindings, DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase,
+};
+use synod_spec::{App, Health, Kind, Reload, Restart, Service, Stop, Template, TemplateSegment};
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn, Watch, WatchRequest,
 };
@@ -98,6 +100,8 @@ async fn declare_app(store: &MemoryStore) {
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),
+        files: BTreeMap::new(),
+        reload: Reload::Roll,
     };
     let record = AppRecord {
         app: App {
@@ -109,6 +113,8 @@ async fn declare_app(store: &MemoryStore) {
             sagas: BTreeMap::new(),
             schedules: BTreeMap::new(),
             retention: synod_spec::Retention::default(),
+            configs: BTreeMap::new(),
+            secrets: BTreeMap::new(),
         },
         builds: BTreeMap::new(),
         sources: BTreeMap::new(),
@@ -125,6 +131,8 @@ async fn declare_app(store: &MemoryStore) {
         environment: None,
         directories: DataDirectories::default(),
         manual_restart_nonce: 0,
+        bindings: Bindings::default(),
+        values_digest: None,
     };
     put(store, &keys::app("bench"), &record).await;
     put(store, &keys::job("bench", "web"), &job).await;

@@ -270,7 +270,9 @@ fn instance_events(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static s
 #[cfg(test)]
 mod tests {
     use synod_jobs::{AppState, InstanceReport, ServiceStatus};
-    use synod_placement::{Desired, ExitCause, Instance, JobState, JobSummary, ServiceState};
+    use synod_placement::{
+        Bindings, Desired, ExitCause, Instance, JobState, JobSummary, ServiceState,
+    };
     use synod_spec::{Kind, Route};
 
     use super::*;
@@ -314,6 +316,7 @@ mod tests {
             directories: Default::default(),
             restart_nonce: 0,
             instances: vec![InstanceReport { instance, status: None }],
+            bindings: Bindings::default(),
         };
         AppStatus {
             app: "shop".into(),

@@ -8,6 +8,7 @@
 //! The tests round-trip the values of earlier releases in `testdata/released`.
 
 mod app;
+mod config;
 mod events;
 mod instance;
 mod saga;
@@ -26,8 +27,9 @@ pub use synod_controller::FIRST_FORMAT;
 use synod_controller::RecordDecodeError;
 
 /// The newest format that this build reads. Format 2 added data directories, subscriptions,
-/// schedules, sagas and the update order. Format 3 added `stdin`.
-pub const NEWEST_FORMAT: u32 = 3;
+/// schedules, sagas and the update order. Format 3 added `stdin`, and format 4 configurations and
+/// secrets.
+pub const NEWEST_FORMAT: u32 = 4;
 
 /// A type that is serialized through a separate representation.
 pub trait HasRepr: Sized {

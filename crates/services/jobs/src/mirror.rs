@@ -232,6 +232,7 @@ impl MirroredApp {
             needs: job.spec.needs.clone(),
             ports: job.spec.ports.clone(),
             directories: job.directories.clone(),
+            bindings: job.bindings.clone(),
             restart_nonce: job.restart_nonce,
             instances: observed.iter().map(report).collect(),
         }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use synod_placement::{
-    DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, Phase,
+    Bindings, DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, Phase,
 };
 use synod_spec::{Kind, Need, Port, Route};
 
@@ -91,6 +91,10 @@ pub struct ServiceStatus {
     #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<DataDirectories>"))]
     pub directories: DataDirectories,
+    /// The versions of configurations and secrets that the instances should have.
+    #[serde(default, with = "crate::format", skip_serializing_if = "Bindings::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Bindings>"))]
+    pub bindings: Bindings,
     /// Incremented by each restart, including restarts for edited files. Not serialized.
     #[serde(skip)]
     pub restart_nonce: u64,
@@ -154,6 +158,16 @@ impl InstanceReport {
 }
 
 impl ServiceStatus {
+    /// Returns the live instances of the current version that do not have the service's
+    /// configurations and secrets yet.
+    pub fn reloading_instances(&self) -> impl Iterator<Item = &InstanceStatus> {
+        let is_current = |report: &&InstanceReport| {
+            report.instance.version == self.version && report.instance.desired == Desired::Run
+        };
+        let statuses = self.instances.iter().filter(is_current).flat_map(|report| &report.status);
+        statuses.filter(|status| status.phase == Phase::Running && status.bindings != self.bindings)
+    }
+
     /// Returns the instances that serve requests or will, which excludes the one that fills a
     /// rebuild's directory.
     pub fn serving_instances(&self) -> impl Iterator<Item = &InstanceReport> {

@@ -13,8 +13,13 @@ use synod_spec::{Health, Service};
 use crate::format::HasRepr;
 use crate::keys::CorruptValueError;
 
-/// Computes the version of `spec` with the build fingerprint `build`.
-pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, CorruptValueError> {
+/// Computes the version of `spec` with the build fingerprint `build` and the digest of its bound
+/// configurations and secrets.
+pub(crate) fn version(
+    spec: &Service,
+    build: Option<&str>,
+    values_digest: Option<&str>,
+) -> Result<String, CorruptValueError> {
     // Destructured exhaustively, so that a new manifest field must be handled here.
     let Service {
         name: _,
@@ -28,6 +33,8 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
         needs: _,
         env,
         env_files,
+        files,
+        reload,
         user,
         watch: _,
         close_stdin,
@@ -54,6 +61,9 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
         (!env_files.is_empty()).then(|| ("env_file", to_json(env_files))),
         user.as_ref().map(|user| ("user", to_json(user))),
         close_stdin.then(|| ("stdin", to_json(close_stdin))),
+        (!files.is_empty()).then(|| ("files", to_json(files))),
+        (!files.is_empty()).then(|| ("reload", to_json(reload))),
+        values_digest.map(|digest| ("values", Ok(digest.to_owned()))),
     ];
     let fields = fields.into_iter().chain(added.into_iter().flatten());
     let fields = fields.map(|(name, text)| Ok((name, text.map_err(corrupt)?)));
@@ -91,6 +101,8 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         needs,
         env,
         env_files,
+        files,
+        reload,
         user,
         watch,
         close_stdin,
@@ -111,6 +123,8 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         ("needs", *needs != new.needs),
         ("env", *env != new.env),
         ("env_file", *env_files != new.env_files),
+        ("files", *files != new.files),
+        ("reload", *reload != new.reload),
         ("user", *user != new.user),
         ("watch", *watch != new.watch),
         ("stdin", *close_stdin != new.close_stdin),
@@ -149,7 +163,7 @@ mod tests {
             run = "./seed"
         "#;
         let app = parse(text, Path::new("/srv/app.toml"), &ManifestOptions::default()).unwrap();
-        let version = |name: &str, build| version(&app.services[name], build).unwrap();
+        let version = |name: &str, build| version(&app.services[name], build, None).unwrap();
         let versions = [
             version("web", None),
             version("web", Some("b1")),

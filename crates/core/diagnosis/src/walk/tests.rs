@@ -1,4 +1,6 @@
-use synod_placement::{Desired, Instance, InstanceStatus, JobSummary, Phase, ServiceState};
+use synod_placement::{
+    Bindings, Desired, Instance, InstanceStatus, JobSummary, Phase, ServiceState,
+};
 use synod_spec::{Kind, Need, NeedCondition};
 
 use super::*;
@@ -230,6 +232,8 @@ fn distinguishes_wrong_port_from_slow_start() {
         ready_ms: None,
         files_unchanged: true,
         exit: None,
+        bindings: Bindings::default(),
+        reload_error: None,
     });
     let problem = |web: &ServiceFacts| {
         diagnose_services(&facts_with(vec![web.clone()]), None).remove(0).problem

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use synod_placement::{
-    DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Phase,
+    Bindings, DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState,
+    Phase,
 };
 use synod_spec::{Kind, Template, TemplateSegment};
 
@@ -156,6 +157,8 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
                 at_ms: 990_000,
                 unobserved: false,
             }),
+            bindings: Bindings::default(),
+            reload_error: None,
         });
         (instance, status)
     })

@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use synod_placement::{
-    DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, JobSummary,
-    JobView, Node, NodeLoad, ObservedInstance, Phase, PortHolder, ReconcileAction, ReconcilePlan,
-    reconcile, summary,
+    Bindings, DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState,
+    JobSummary, JobView, Node, NodeLoad, ObservedInstance, Phase, PortHolder, ReconcileAction,
+    ReconcilePlan, reconcile, summary,
 };
-use synod_spec::{Health, Kind, Port, Protocol, Restart, Service, Stop};
+use synod_spec::{Health, Kind, Port, Protocol, Reload, Restart, Service, Stop};
 
 pub(crate) const BACKOFF_MIN_MS: u64 = 1_000;
 pub(crate) const BACKOFF_MAX_MS: u64 = 8_000;
@@ -89,6 +89,8 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),
+        files: BTreeMap::new(),
+        reload: Reload::Roll,
     };
     let (app, version) = ("shop".into(), "v1".into());
     Job {
@@ -100,6 +102,8 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         environment: None,
         directories: DataDirectories::default(),
         manual_restart_nonce: 0,
+        bindings: Bindings::default(),
+        values_digest: None,
     }
 }
 
@@ -483,5 +487,7 @@ fn starting_status(id: &str) -> InstanceStatus {
         started_ms: None,
         ready_ms: None,
         exit: None,
+        bindings: Bindings::default(),
+        reload_error: None,
     }
 }

@@ -9,10 +9,12 @@ use std::time::Duration;
 use synod_agent::{Agent, AgentOptions, GatewayProgress, offline};
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_logs::{LogLine, LogQuery, LogReader, LogStream, SegmentLimits};
-use synod_placement::{DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase};
+use synod_placement::{
+    Bindings, DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase,
+};
 use synod_spec::{
-    App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Service, Stop, Template,
-    TemplateSegment,
+    App, Health, Kind, Port, Probe, ProbeAction, Protocol, Reload, Restart, Service, Stop,
+    Template, TemplateSegment,
 };
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, WatchRequest,
@@ -124,6 +126,8 @@ impl AgentHarness {
             env_files: Vec::new(),
             user: None,
             watch: Vec::new(),
+            files: BTreeMap::new(),
+            reload: Reload::Roll,
         }
     }
 
@@ -142,6 +146,8 @@ impl AgentHarness {
             sagas: BTreeMap::new(),
             schedules: BTreeMap::new(),
             retention: synod_spec::Retention::default(),
+            configs: BTreeMap::new(),
+            secrets: BTreeMap::new(),
         };
         let record = AppRecord {
             app,
@@ -339,6 +345,8 @@ fn job(service: &Service) -> Job {
         environment: None,
         directories: DataDirectories::default(),
         manual_restart_nonce: 0,
+        bindings: Bindings::default(),
+        values_digest: None,
     }
 }
 

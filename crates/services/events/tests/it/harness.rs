@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_events::{AppKeyspaces, CloudEvent, PushRequest, PushResult, Subscriptions};
 use synod_jobs::{ApplyParams, Jobs, StatusUpdate, StatusWriter, keys};
 use synod_manifest::{ManifestOptions, parse};
-use synod_placement::{Desired, Instance, InstanceStatus, Phase};
+use synod_placement::{Bindings, Desired, Instance, InstanceStatus, Phase};
 use synod_spec::App;
 use synod_store::{Append, KeyspaceId, Op, OpResponse, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;
@@ -189,6 +189,8 @@ impl EventsHarness {
             started_ms: Some(START_MS + u64::try_from(self.started.elapsed().as_millis()).unwrap()),
             ready_ms: None,
             exit: None,
+            bindings: Bindings::default(),
+            reload_error: None,
         };
         let update = StatusUpdate { app: "shop".into(), status };
         StatusWriter::new(self.store.clone()).write(&[update]).await.unwrap();

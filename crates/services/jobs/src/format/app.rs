@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use synod_controller::RecordDecodeError;
-use synod_spec::{App, Retention, Route, RouteTarget, SagaSpec, Schedule, Service, Subscription};
+use synod_spec::{
+    App, ConfigSpec, Retention, Route, RouteTarget, SagaSpec, Schedule, SecretSource, Service,
+    Subscription,
+};
 
 use super::{FIRST_FORMAT, HasRepr, StoredValue, fields, service, words};
 use crate::{AppRecord, AppState, ApplyParams, Sources};
@@ -24,6 +27,9 @@ impl StoredValue for AppRecord {
 /// Returns the format that an app needs. Events and sagas need format 2, because a 0.1.0 daemon
 /// would run the app without them.
 fn required_format(app: &App) -> u32 {
+    if app.has_configs_or_secrets() {
+        return 4;
+    }
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
     let minimum = if has_events || !app.sagas.is_empty() { 2 } else { FIRST_FORMAT };
@@ -97,6 +103,10 @@ fields!(App {
     schedules: BTreeMap<String, Schedule>,
     #[serde(default = "all", skip_serializing_if = "is_all")]
     retention: Retention,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    configs: BTreeMap<String, ConfigSpec>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    secrets: BTreeMap<String, SecretSource>,
 });
 
 fields!(Retention { age: Option<Duration>, bytes: Option<u64>, count: Option<u32> });

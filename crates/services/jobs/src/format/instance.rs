@@ -6,11 +6,12 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use synod_controller::RecordDecodeError;
 use synod_placement::{
-    CallerEnvRef, DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job,
-    JobState, Node, Phase,
+    Bindings, CallerEnvRef, DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus,
+    Job, JobState, Node, Phase,
 };
 use synod_spec::Service;
 
+use super::config::{has_no_bindings, no_bindings};
 use super::{HasRepr, StoredValue, fields, service, words};
 
 impl StoredValue for Job {
@@ -56,6 +57,10 @@ fields!(Job {
     environment: Option<CallerEnvRef>,
     #[serde(default, skip_serializing_if = "is_default")]
     directories: DataDirectories,
+    #[serde(default = "no_bindings", skip_serializing_if = "has_no_bindings")]
+    bindings: Bindings,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    values_digest: Option<String>,
 });
 
 fn is_default(repr: &DirectoriesRepr) -> bool {
@@ -162,6 +167,10 @@ fields!(InstanceStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "as_applied")]
     files_unchanged: bool,
+    #[serde(default = "no_bindings", skip_serializing_if = "has_no_bindings")]
+    bindings: Bindings,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reload_error: Option<String>,
     exit: Option<Exit>,
 });
 

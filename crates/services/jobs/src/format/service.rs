@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_spec::{
-    Build, Health, Kind, Need, NeedCondition, Port, Probe, ProbeAction, Protocol, Restart, Service,
-    Stop, Template, TemplateSegment, UpdateOrder,
+    Build, FileSource, Health, Kind, Need, NeedCondition, Port, Probe, ProbeAction, Protocol,
+    Reload, Restart, Service, Stop, Template, TemplateSegment, UpdateOrder,
 };
 
+use super::config::{is_roll, roll};
 use super::{FIRST_FORMAT, HasRepr, fields, words};
 
 fields!(Service {
@@ -26,6 +27,10 @@ fields!(Service {
     env: BTreeMap<String, Template>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     env_files: Vec<PathBuf>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    files: BTreeMap<String, FileSource>,
+    #[serde(default = "roll", skip_serializing_if = "is_roll")]
+    reload: Reload,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -42,6 +47,9 @@ fields!(Service {
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn required_format(service: &Service) -> u32 {
+    if service.uses_configs_or_secrets() {
+        return 4;
+    }
     if service.close_stdin {
         return 3;
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use synod_jobs::{Assignment, AssignmentChange, AssignmentWatch, StatusUpdate, StatusWriter};
-use synod_placement::{Desired, Exit, ExitCause, InstanceStatus, Node, Phase};
+use synod_placement::{Bindings, Desired, Exit, ExitCause, InstanceStatus, Node, Phase};
 use synod_spec::Kind;
 use synod_store::{LeaseId, Store};
 use tokio::task::JoinHandle;
@@ -122,6 +122,8 @@ impl FakeAgentWorker {
             started_ms: Some(self.at_ms),
             ready_ms: None,
             exit,
+            bindings: Bindings::default(),
+            reload_error: None,
         };
         let update = StatusUpdate { app: assignment.instance.app.clone(), status };
         self.writer.write(&[update]).await.unwrap();

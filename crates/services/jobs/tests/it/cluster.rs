@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use synod_jobs::{AppStatus, ApplyParams, ControlLoop, ControlLoopOptions, Jobs};
 use synod_spec::{
-    App, Health, Kind, Need, NeedCondition, Port, Protocol, Restart, Route, RouteTarget, Service,
-    Stop, Template, TemplateSegment,
+    App, Health, Kind, Need, NeedCondition, Port, Protocol, Reload, Restart, Route, RouteTarget,
+    Service, Stop, Template, TemplateSegment,
 };
 use synod_store::{KeyRange, KeyValue, Op, Put, RangeRequest, SYNOD, Store, Txn};
 use synod_testkit::MemoryStore;
@@ -129,6 +129,8 @@ pub(crate) fn service(name: &str) -> Service {
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),
+        files: BTreeMap::new(),
+        reload: Reload::Roll,
     }
 }
 
@@ -171,6 +173,8 @@ pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Ap
         sagas: BTreeMap::new(),
         schedules: BTreeMap::new(),
         retention: synod_spec::Retention::default(),
+        configs: BTreeMap::new(),
+        secrets: BTreeMap::new(),
     };
     ApplyParams {
         app,

@@ -1,0 +1,183 @@
+//! The configurations and secrets that an app declares, and their delivery to services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::{App, Service, TemplateSegment};
+
+impl App {
+    /// Returns whether the app declares or uses any configuration or secret.
+    #[must_use]
+    pub fn has_configs_or_secrets(&self) -> bool {
+        !self.configs.is_empty()
+            || !self.secrets.is_empty()
+            || self.services.values().any(Service::uses_configs_or_secrets)
+    }
+
+    /// Returns the variables of the caller's environment that secrets are read from.
+    pub fn secret_variables(&self) -> impl Iterator<Item = &str> {
+        self.secrets.values().filter_map(|source| match source {
+            SecretSource::Env(name) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Returns the files that configurations, their schemas and secrets are read from.
+    #[must_use]
+    pub fn config_and_secret_files(&self) -> Vec<&PathBuf> {
+        let mut files = Vec::new();
+        for config in self.configs.values() {
+            if let ConfigSource::File(path) = &config.source {
+                files.push(path);
+            }
+            files.extend(config.profiles.values().chain(&config.schema));
+        }
+        for source in self.secrets.values() {
+            if let SecretSource::File(path) = source {
+                files.push(path);
+            }
+        }
+        files
+    }
+}
+
+impl Service {
+    #[must_use]
+    pub fn uses_configs_or_secrets(&self) -> bool {
+        !self.config_names().is_empty() || !self.secret_names().is_empty()
+    }
+
+    /// Returns the configurations that `run`, `env` and `files` name.
+    #[must_use]
+    pub fn config_names(&self) -> BTreeSet<&str> {
+        let in_files = self.files.values().filter_map(|source| match source {
+            FileSource::Config(name) => Some(name.as_str()),
+            FileSource::Secret { .. } => None,
+        });
+        self.config_keys().map(|(name, _)| name).chain(in_files).collect()
+    }
+
+    /// Returns the configuration and the key of each `${config...}` reference.
+    pub fn config_keys(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.segments().filter_map(|segment| match segment {
+            TemplateSegment::Config { name, key } => Some((name.as_str(), key.as_str())),
+            _ => None,
+        })
+    }
+
+    /// Returns the secrets that `env` and `files` name.
+    #[must_use]
+    pub fn secret_names(&self) -> BTreeSet<&str> {
+        let in_variables = self.segments().filter_map(|segment| match segment {
+            TemplateSegment::Secret { name, .. } => Some(name.as_str()),
+            _ => None,
+        });
+        let in_files = self.files.values().filter_map(|source| match source {
+            FileSource::Config(_) => None,
+            FileSource::Secret { name, .. } => Some(name.as_str()),
+        });
+        in_variables.chain(in_files).collect()
+    }
+
+    /// Returns the segments of all templates in `run` and `env`.
+    pub fn segments(&self) -> impl Iterator<Item = &TemplateSegment> {
+        self.run.iter().chain(self.env.values()).flat_map(|template| &template.segments)
+    }
+}
+
+/// A declared configuration. Its content is versioned separately from the manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigSpec {
+    pub source: ConfigSource,
+    /// Ignored for [`ConfigSource::From`], whose owner sets the format.
+    pub format: ConfigFormat,
+    /// The absolute path of a JSON Schema.
+    pub schema: Option<PathBuf>,
+    /// The absolute path of each profile's layer.
+    pub profiles: BTreeMap<String, PathBuf>,
+    /// The profiles to merge over the base. Later ones override earlier ones.
+    pub active: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigSource {
+    /// An absolute path.
+    File(PathBuf),
+    /// A configuration of another app.
+    From {
+        app: String,
+        name: String,
+    },
+    Value(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigFormat {
+    Json,
+    Properties,
+    Text,
+    Toml,
+    Yaml,
+}
+
+/// The origin of a secret's value. A manifest never contains the value itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SecretSource {
+    /// Only `synod secret set` provides the value.
+    Command,
+    /// A variable of the environment of `synod up`.
+    Env(String),
+    /// An absolute path.
+    File(PathBuf),
+    /// Random bytes, generated once and encoded as hexadecimal.
+    Generate { bytes: u32 },
+}
+
+/// The content of a file below `$SYNOD_FILES`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FileSource {
+    Config(String),
+    Secret {
+        name: String,
+        /// Selects the value before the rotation in progress. It is empty outside a rotation.
+        previous: bool,
+    },
+}
+
+/// Formats the source in manifest syntax.
+impl fmt::Display for FileSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Config(name) => write!(f, "config.{name}"),
+            Self::Secret { name, previous: false } => write!(f, "secret.{name}"),
+            Self::Secret { name, previous: true } => write!(f, "secret.{name}.previous"),
+        }
+    }
+}
+
+/// The action that follows a change to a service's files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Reload {
+    /// Replaces the files, then sends `POST path` to the port.
+    Http { port: String, path: String },
+    /// Replaces the files only.
+    None,
+    /// Replaces the instances.
+    #[default]
+    Roll,
+    /// Replaces the files, then sends this signal. The name has no `SIG`.
+    Signal(String),
+}
+
+/// Formats the action in manifest syntax.
+impl fmt::Display for Reload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Http { port, path } => write!(f, "http:{port}{path}"),
+            Self::None => f.write_str("none"),
+            Self::Roll => f.write_str("roll"),
+            Self::Signal(signal) => write!(f, "signal:{signal}"),
+        }
+    }
+}
