@@ -18,9 +18,10 @@ mod variables;
 
 use std::collections::BTreeMap;
 
+use synod_yaml::{YamlNode, YamlValue};
+
 use crate::draft::{DraftService, ImportIssue, ManifestDraft, dns_label};
 use crate::project::Project;
-use crate::yaml::{YamlNode, YamlValue};
 use crate::{Error, path};
 use container::Container;
 use variables::ComposeVariables;
@@ -121,13 +122,13 @@ fn resolve_extends(node: &YamlNode, services: &[(String, YamlNode)], depth: usiz
         let inherited = inherited.map(|index| entries.remove(index).1);
         let is_appended =
             ["env_file", "environment", "expose", "ports", "volumes"].contains(&&**key);
-        let value = match inherited.filter(|_| is_appended && !own_value.overrides_inherited) {
+        let value = match inherited.filter(|_| is_appended && !own_value.overrides_inherited()) {
             Some(inherited) => YamlValue::List([inherited.items(), own_value.items()].concat()),
             None => own_value.value.clone(),
         };
         entries.push((key.clone(), YamlNode { value, ..own_value.clone() }));
     }
-    YamlNode { value: YamlValue::Map(entries), ..*node }
+    YamlNode { value: YamlValue::Map(entries), ..node.clone() }
 }
 
 /// Enables the services of the profiles in `COMPOSE_PROFILES` unconditionally. Enables all services

@@ -17,7 +17,6 @@ mod procfile;
 mod project;
 mod render;
 mod stack;
-mod yaml;
 
 pub use draft::ImportIssue;
 pub use project::{Project, ProjectEntry};

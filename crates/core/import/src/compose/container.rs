@@ -1,12 +1,13 @@
 //! Converts one compose service, independently of the others.
 
+use synod_yaml::{YamlNode, YamlValue};
+
 use super::mounts::Mounts;
 use super::origin::ContainerOrigin;
 use super::ports::ContainerPorts;
 use super::{ComposeFile, health, image, keys, program, variables};
 use crate::Error;
 use crate::draft::{DraftService, ManifestDraft, dns_label};
-use crate::yaml::{YamlNode, YamlValue};
 
 /// A service as defined in the compose file.
 pub(super) struct Container {

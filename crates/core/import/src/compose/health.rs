@@ -1,10 +1,11 @@
 //! Converts `healthcheck` to `health.ready`. Ignores the timings, because Synod probes often until
 //! a service is ready.
 
+use synod_yaml::YamlNode;
+
 use super::{ComposeFile, variables};
 use crate::command::{escape_references, regex};
 use crate::draft::DraftService;
-use crate::yaml::YamlNode;
 
 /// Matches a loopback URL in a command, and captures its port and path.
 const URL: &str = r#"(?:https?://|(?:curl|wget) .*?)(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::([^/\s"']+))?(/[^\s"'\\)]*)?"#;

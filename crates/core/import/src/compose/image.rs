@@ -1,11 +1,12 @@
 //! Maps images of databases and brokers to locally installed servers.
 
+use synod_yaml::YamlNode;
+
 use super::mounts::{DATA_DIR, Mounts};
 use super::{ComposeFile, postgres, program};
 use crate::command::{RunCommand, shell_quote};
 use crate::dockerfile::image_name;
 use crate::draft::{DraftPort, DraftService, ManifestDraft};
-use crate::yaml::YamlNode;
 
 pub(super) struct KnownServer {
     images: &'static [&'static str],

@@ -1,8 +1,9 @@
 //! Accounts for every key of a compose service: it is imported, noted as unnecessary, or reported.
 
+use synod_yaml::YamlNode;
+
 use super::ComposeFile;
 use crate::draft::DraftService;
-use crate::yaml::YamlNode;
 
 const IMPORTED: [&str; 20] = [
     "build",

@@ -1,10 +1,11 @@
 //! Maps the container paths of volumes, secrets and configs to host paths.
 
+use synod_yaml::YamlNode;
+
 use super::ComposeFile;
 use crate::command::RunCommand;
 use crate::draft::DraftService;
 use crate::path;
-use crate::yaml::YamlNode;
 
 /// The directory that replaces named volumes.
 pub(super) const DATA_DIR: &str = ".data";

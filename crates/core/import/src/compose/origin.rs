@@ -1,5 +1,7 @@
 //! The origin of a container's files: a Dockerfile with sources, or an image.
 
+use synod_yaml::YamlNode;
+
 use super::ComposeFile;
 use super::mounts::{Mounts, is_url_variable};
 use crate::command::escape_references;
@@ -7,7 +9,6 @@ use crate::dockerfile::{self, DockerStage};
 use crate::draft::DraftService;
 use crate::path;
 use crate::stack::LanguageStack;
-use crate::yaml::YamlNode;
 
 pub(super) struct ContainerOrigin {
     /// The source directory: the build context, or the directory mounted at the working directory.

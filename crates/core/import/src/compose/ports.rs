@@ -1,5 +1,7 @@
 //! Finds a container's ports, and assigns a port to its process.
 
+use synod_yaml::YamlNode;
+
 use super::origin::ContainerOrigin;
 use super::{ComposeFile, health};
 use crate::command::{INSTANCE_PORT, RunCommand, regex};
@@ -7,7 +9,6 @@ use crate::dockerfile::DockerStage;
 use crate::draft::{DraftPort, DraftService};
 use crate::listen_port::ListenPort;
 use crate::stack::ServingMode;
-use crate::yaml::YamlNode;
 
 pub(super) struct ContainerPorts {
     /// The ports inside the container, each with the location that declares it.

@@ -1,5 +1,7 @@
 //! The command of a service that is built from the project's own sources.
 
+use synod_yaml::{YamlNode, YamlValue};
+
 use super::mounts::Mounts;
 use super::origin::ContainerOrigin;
 use super::{ComposeFile, steps};
@@ -7,7 +9,6 @@ use crate::command::{RunCommand, regex};
 use crate::dockerfile::{DockerStage, image_name};
 use crate::draft::DraftService;
 use crate::stack::{LanguageStack, ServingMode};
-use crate::yaml::{YamlNode, YamlValue};
 use crate::{Error, path};
 
 /// Init processes that only wrap a container's real command.

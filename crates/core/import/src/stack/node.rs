@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use synod_yaml::YamlNode;
 
 use super::{DetectedProgram, ExecutableLocation, LanguageStack, ServingMode};
 use crate::command::{INSTANCE_PORT, RunCommand, escape_references, shell_quote};
 use crate::project::Project;
-use crate::yaml::YamlNode;
 use crate::{Error, path};
 
 const FILE: &str = "package.json";

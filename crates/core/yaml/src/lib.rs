@@ -3,64 +3,86 @@
 //! Environment values such as `1.10`, `0755` and `no` must not turn into numbers and booleans.
 //! Aliases and merge keys (`<<`) are resolved during parsing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput};
+use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
 const DEPTH_MAX: usize = 64;
 /// Bounds the tree, because nested aliases can expand a short file exponentially.
 const NODES_MAX: usize = 200_000;
+/// Bounds the text that aliases copy.
+const ALIAS_BYTES_MAX: usize = 16 << 20;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct YamlNode {
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct YamlNode {
     /// The line of the node's key, or of the node if it has no key.
-    pub(crate) line: usize,
-    pub(crate) value: YamlValue,
-    /// Whether the node is tagged `!override` or `!reset`, and so replaces an inherited value.
-    pub(crate) overrides_inherited: bool,
+    pub line: usize,
+    pub value: YamlValue,
+    /// The tag in YAML syntax, such as `!reset` or `!!str`.
+    pub tag: Option<String>,
+    /// Whether the node is a scalar without quotes or a block header.
+    pub is_plain: bool,
+    pub has_plain_key: bool,
+    /// The position of a plain or quoted scalar, in characters after any byte order mark. `None`
+    /// for an empty value, and for a copy made by an alias.
+    pub span: Option<Range<usize>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum YamlValue {
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub enum YamlValue {
     List(Vec<YamlNode>),
     Map(Vec<(String, YamlNode)>),
+    #[default]
     Null,
     Text(String),
 }
 
 /// A line number and a message.
-pub(crate) type YamlError = (usize, String);
+pub type YamlError = (usize, String);
 
 impl YamlNode {
     /// Parses the first document in `text`.
-    pub(crate) fn parse(text: &str) -> Result<Self, YamlError> {
-        let events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
-        let mut reader = YamlReader { events, anchors: BTreeMap::new(), node_count: 0 };
-        Ok(reader.read_node(0)?.unwrap_or(Self {
-            line: 1,
-            value: YamlValue::Null,
-            overrides_inherited: false,
-        }))
+    pub fn parse(text: &str) -> Result<Self, YamlError> {
+        YamlReader::new(text).read_root()
+    }
+
+    /// Like [`Self::parse`], but also returns the line of the next document that is not empty.
+    pub fn parse_first(text: &str) -> Result<(Self, Option<usize>), YamlError> {
+        let mut reader = YamlReader::new(text);
+        let root = reader.read_root()?;
+        while let Some((Event::DocumentEnd, _)) = reader.event()? {
+            let next = reader.read_root()?;
+            if next.value != YamlValue::Null {
+                return Ok((root, Some(next.line)));
+            }
+        }
+        Ok((root, None))
+    }
+
+    /// Returns whether a compose file's `!override` or `!reset` replaces the inherited value.
+    pub fn overrides_inherited(&self) -> bool {
+        matches!(self.tag.as_deref(), Some("!override" | "!reset"))
     }
 
     /// Returns the value of `key`, unless it is null.
-    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
+    pub fn get(&self, key: &str) -> Option<&Self> {
         let found = self.entries().iter().find(|(existing_key, _)| existing_key == key);
         found.map(|(_, node)| node).filter(|node| node.value != YamlValue::Null)
     }
 
-    pub(crate) fn text(&self) -> Option<&str> {
+    pub fn text(&self) -> Option<&str> {
         match &self.value {
             YamlValue::Text(text) => Some(text),
             _ => None,
         }
     }
 
-    pub(crate) fn get_text(&self, key: &str) -> Option<&str> {
+    pub fn get_text(&self, key: &str) -> Option<&str> {
         self.get(key)?.text()
     }
 
-    pub(crate) fn entries(&self) -> &[(String, Self)] {
+    pub fn entries(&self) -> &[(String, Self)] {
         match &self.value {
             YamlValue::Map(entries) => entries,
             _ => &[],
@@ -68,7 +90,7 @@ impl YamlNode {
     }
 
     /// Returns a list's items. Null counts as an empty list, and any other value as a list of one.
-    pub(crate) fn items(&self) -> &[Self] {
+    pub fn items(&self) -> &[Self] {
         match &self.value {
             YamlValue::List(items) => items,
             YamlValue::Null => &[],
@@ -76,21 +98,8 @@ impl YamlNode {
         }
     }
 
-    pub(crate) fn get_items(&self, key: &str) -> &[Self] {
+    pub fn get_items(&self, key: &str) -> &[Self] {
         self.get(key).map_or(&[], Self::items)
-    }
-
-    /// Returns the subtree's node count and depth.
-    fn size(&self) -> (usize, usize) {
-        let children: Vec<&Self> = match &self.value {
-            YamlValue::List(items) => items.iter().collect(),
-            _ => self.entries().iter().map(|(_, node)| node).collect(),
-        };
-        let add = |(count, depth): (usize, usize),
-                   (subtree_count, subtree_depth): (usize, usize)| {
-            (count + subtree_count, depth.max(subtree_depth + 1))
-        };
-        children.into_iter().map(Self::size).fold((1, 0), add)
     }
 }
 
@@ -98,28 +107,46 @@ struct YamlReader<'a> {
     events: Parser<'a, StrInput<'a>>,
     anchors: BTreeMap<usize, YamlNode>,
     node_count: usize,
+    alias_bytes: usize,
 }
 
 impl<'a> YamlReader<'a> {
+    fn new(text: &'a str) -> Self {
+        let events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+        Self { events, anchors: BTreeMap::new(), node_count: 0, alias_bytes: 0 }
+    }
+
+    fn read_root(&mut self) -> Result<YamlNode, YamlError> {
+        Ok(self.read_node(0)?.unwrap_or(YamlNode { line: 1, ..YamlNode::default() }))
+    }
+
     /// Reads the next node. Returns `None` at the end of a list, a map or the document.
     fn read_node(&mut self, depth: usize) -> Result<Option<YamlNode>, YamlError> {
         let Some((event, span)) = self.event()? else { return Ok(None) };
         let line = span.start.line();
-        self.check_limits(line, 1, depth)?;
-        let overrides_inherited = match &event {
+        self.check_limits(line, depth)?;
+        let tag = match &event {
             Event::MappingStart(_, tag) | Event::Scalar(.., tag) | Event::SequenceStart(_, tag) => {
-                tag.as_ref().is_some_and(|tag| ["override", "reset"].contains(&&*tag.suffix))
+                tag.as_deref().map(format_tag)
             }
-            _ => false,
+            _ => None,
         };
+        let (is_plain, has_span) = match &event {
+            Event::Scalar(text, ScalarStyle::Plain, ..) => (true, !text.is_empty()),
+            Event::Scalar(_, ScalarStyle::DoubleQuoted | ScalarStyle::SingleQuoted, ..) => {
+                (false, true)
+            }
+            _ => (false, false),
+        };
+        let span = has_span.then(|| span.start.index()..span.end.index());
         let (value, anchor) = match event {
-            Event::Alias(anchor) => (self.alias(anchor, line, depth)?, 0),
+            Event::Alias(anchor) => return self.alias(anchor, line, depth).map(Some),
             Event::MappingStart(anchor, _) => (self.map(depth)?, anchor),
             Event::Scalar(text, style, anchor, _) => (scalar(&text, style), anchor),
             Event::SequenceStart(anchor, _) => (self.list(depth)?, anchor),
             _ => return Ok(None),
         };
-        let node = YamlNode { line, value, overrides_inherited };
+        let node = YamlNode { line, value, tag, is_plain, has_plain_key: false, span };
         if anchor != 0 {
             self.anchors.insert(anchor, node.clone());
         }
@@ -134,20 +161,43 @@ impl<'a> YamlReader<'a> {
         event.transpose().map_err(|error| (error.marker().line(), error.info().to_owned()))
     }
 
-    fn check_limits(&mut self, line: usize, nodes: usize, depth: usize) -> Result<(), YamlError> {
-        self.node_count += nodes;
-        if self.node_count > NODES_MAX || depth > DEPTH_MAX {
+    fn check_limits(&mut self, line: usize, depth: usize) -> Result<(), YamlError> {
+        self.node_count += 1;
+        if self.node_count > NODES_MAX || self.alias_bytes > ALIAS_BYTES_MAX || depth > DEPTH_MAX {
             return Err((line, "the document is too large, or nested too deeply".to_owned()));
         }
         Ok(())
     }
 
-    fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<YamlValue, YamlError> {
+    fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<YamlNode, YamlError> {
         let node = self.anchors.get(&anchor).cloned();
-        let node = node.ok_or_else(|| (line, "this alias is part of its own anchor".to_owned()))?;
-        let (nodes, subtree_depth) = node.size();
-        self.check_limits(line, nodes, depth + subtree_depth)?;
-        Ok(node.value)
+        let mut node =
+            node.ok_or_else(|| (line, "this alias is part of its own anchor".to_owned()))?;
+        self.adopt_copy(&mut node, line, depth)?;
+        Ok(YamlNode { line, ..node })
+    }
+
+    /// Counts an alias's copy against the limits, and removes the spans of the original.
+    fn adopt_copy(
+        &mut self,
+        node: &mut YamlNode,
+        line: usize,
+        depth: usize,
+    ) -> Result<(), YamlError> {
+        node.span = None;
+        self.alias_bytes +=
+            node.text().map_or(0, str::len) + node.tag.as_ref().map_or(0, String::len);
+        self.check_limits(line, depth)?;
+        match &mut node.value {
+            YamlValue::List(items) => {
+                items.iter_mut().try_for_each(|item| self.adopt_copy(item, line, depth + 1))
+            }
+            YamlValue::Map(entries) => entries.iter_mut().try_for_each(|(key, child)| {
+                self.alias_bytes += key.len();
+                self.adopt_copy(child, line, depth + 1)
+            }),
+            YamlValue::Null | YamlValue::Text(_) => Ok(()),
+        }
     }
 
     fn list(&mut self, depth: usize) -> Result<YamlValue, YamlError> {
@@ -157,27 +207,39 @@ impl<'a> YamlReader<'a> {
 
     fn map(&mut self, depth: usize) -> Result<YamlValue, YamlError> {
         let (mut entries, mut merged) = (Vec::<(String, YamlNode)>::new(), Vec::new());
+        let mut names = BTreeSet::new();
         while let Some(key) = self.read_node(depth + 1)? {
             let value =
                 self.read_node(depth + 1)?.ok_or((key.line, "a key lacks its value".to_owned()))?;
-            let node = YamlNode { line: key.line, ..value };
+            let node = YamlNode { line: key.line, has_plain_key: key.is_plain, ..value };
             match key.text() {
                 None => return Err((key.line, "a key must be text".to_owned())),
-                Some("<<") => {
+                Some("<<") if key.is_plain => {
+                    if node.items().iter().any(|item| item.text().is_some()) {
+                        return Err((key.line, "`<<` needs a map or a list of maps".to_owned()));
+                    }
                     merged.extend(node.items().iter().flat_map(YamlNode::entries).cloned());
                 }
-                Some(name) if entries.iter().any(|(existing_key, _)| existing_key == name) => {
+                Some(name) if !names.insert(name.to_owned()) => {
                     return Err((key.line, format!("the key `{name}` appears twice; remove one")));
                 }
                 Some(name) => entries.push((name.to_owned(), node)),
             }
         }
         for (name, node) in merged {
-            if entries.iter().all(|(existing_key, _)| *existing_key != name) {
+            if names.insert(name.clone()) {
                 entries.push((name, node));
             }
         }
         Ok(YamlValue::Map(entries))
+    }
+}
+
+fn format_tag(tag: &Tag) -> String {
+    match tag.handle.as_str() {
+        _ if tag.is_yaml_core_schema() => format!("!!{}", tag.suffix),
+        "!" => format!("!{}", tag.suffix),
+        handle => format!("!<{handle}{}>", tag.suffix),
     }
 }
 
