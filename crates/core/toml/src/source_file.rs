@@ -35,9 +35,14 @@ impl<'a> SourceFile<'a> {
         TomlProblem { file, line, column, span: span.clone(), key, message, help }
     }
 
+    /// Returns the 1-based line of a byte offset.
+    pub fn line(&self, offset: usize) -> usize {
+        self.line_starts.partition_point(|start| *start <= offset)
+    }
+
     /// Returns the 1-based line and column. The column counts characters.
     fn position(&self, offset: usize) -> (usize, usize) {
-        let line = self.line_starts.partition_point(|start| *start <= offset);
+        let line = self.line(offset);
         let start = self.line_starts[line - 1];
         let before = self.text.get(start..offset).unwrap_or_default();
         (line, before.chars().count() + 1)
