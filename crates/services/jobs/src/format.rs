@@ -26,6 +26,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use synod_controller::FIRST_FORMAT;
 use synod_controller::RecordDecodeError;
 
+pub use app::required_format;
+
 /// The newest format that this build reads. Format 2 added data directories, subscriptions,
 /// schedules, sagas and the update order. Format 3 added `stdin`, and format 4 configurations and
 /// secrets.

@@ -26,7 +26,8 @@ impl StoredValue for AppRecord {
 
 /// Returns the format that an app needs. Events and sagas need format 2, because a 0.1.0 daemon
 /// would run the app without them.
-fn required_format(app: &App) -> u32 {
+#[must_use]
+pub fn required_format(app: &App) -> u32 {
     if app.has_configs_or_secrets() {
         return 4;
     }
