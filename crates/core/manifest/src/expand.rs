@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use synod_spec::{
-    App, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe, ProbeAction, ProbeRole,
-    Protocol, Retention, Route, SagaAction, SagaSpec, SagaStep, Schedule, Service, StartAt,
-    Subscription, Template,
+    App, ConfigSource, ConfigSpec, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe,
+    ProbeAction, ProbeRole, Protocol, Retention, Route, SagaAction, SagaSpec, SagaStep, Schedule,
+    SecretSource, Service, StartAt, Subscription, Template,
 };
 use synod_text::{format_duration, format_size};
 use synod_toml::is_bare_key;
@@ -22,8 +22,14 @@ use crate::data::map_path;
 pub fn expand(app: &App) -> String {
     let mut out = format!("app = {}\n", quote_literal(&app.name));
     let base = app.path.parent().unwrap_or(&app.path);
+    // Writing to a string cannot fail.
+    for (name, config) in &app.configs {
+        let _ = write_config(&mut out, name, config, base);
+    }
+    for (name, source) in &app.secrets {
+        let _ = write_secret(&mut out, name, source, base);
+    }
     for service in app.services.values() {
-        // Writing to a string cannot fail.
         let _ = write_service(&mut out, service, base);
     }
     for route in app.routes.values() {
@@ -40,6 +46,46 @@ pub fn expand(app: &App) -> String {
     }
     let _ = write_retention(&mut out, app.retention);
     out
+}
+
+fn write_config(
+    out: &mut String,
+    name: &str,
+    config: &ConfigSpec,
+    base: &Path,
+) -> std::fmt::Result {
+    writeln!(out, "\n[config.{}]", format_key(name))?;
+    let path = |path: &Path| quote_literal(&relative(path, base));
+    match &config.source {
+        ConfigSource::File(file) => writeln!(out, "file = {}", path(file))?,
+        ConfigSource::From { app, name } => return writeln!(out, "from = \"{app}/{name}\""),
+        ConfigSource::Value(text) => writeln!(out, "value = {}", quote_literal(text))?,
+    }
+    writeln!(out, "format = \"{}\"", config.format.name())?;
+    if let Some(schema) = &config.schema {
+        writeln!(out, "schema = {}", path(schema))?;
+    }
+    for (profile, file) in &config.profiles {
+        writeln!(out, "profiles.{} = {}", format_key(profile), path(file))?;
+    }
+    writeln!(out, "active = {}", array(config.active.iter().map(|name| quote_literal(name))))
+}
+
+fn write_secret(
+    out: &mut String,
+    name: &str,
+    source: &SecretSource,
+    base: &Path,
+) -> std::fmt::Result {
+    writeln!(out, "\n[secret.{}]", format_key(name))?;
+    match source {
+        SecretSource::Command => Ok(()),
+        SecretSource::Env(variable) => writeln!(out, "env = {}", quote_literal(variable)),
+        SecretSource::File(file) => {
+            writeln!(out, "file = {}", quote_literal(&relative(file, base)))
+        }
+        SecretSource::Generate { bytes } => writeln!(out, "generate = \"{bytes}B\""),
+    }
 }
 
 fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::Result {
@@ -59,6 +105,12 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         |paths: &[PathBuf]| array(paths.iter().map(|path| quote_literal(&relative(path, base))));
     if !service.env_files.is_empty() {
         writeln!(out, "env_file = {}", paths(&service.env_files))?;
+    }
+    for (name, source) in &service.files {
+        writeln!(out, "files.{} = \"{source}\"", format_key(name))?;
+    }
+    if !service.files.is_empty() {
+        writeln!(out, "reload = {}", quote_literal(&service.reload.to_string()))?;
     }
     if !service.watch.is_empty() {
         writeln!(out, "watch = {}", paths(&service.watch))?;
@@ -285,12 +337,12 @@ fn relative(dir: &Path, base: &Path) -> String {
     }
 }
 
-fn array(values: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn array(values: impl IntoIterator<Item = String>) -> String {
     let values: Vec<_> = values.into_iter().collect();
     format!("[{}]", values.join(", "))
 }
 
-fn inline_table(fields: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn inline_table(fields: impl IntoIterator<Item = String>) -> String {
     let fields: Vec<_> = fields.into_iter().collect();
     format!("{{ {} }}", fields.join(", "))
 }
@@ -304,12 +356,12 @@ fn quote_template(template: &Template) -> String {
     quote(&template.to_string())
 }
 
-fn format_key(name: &str) -> String {
+pub(crate) fn format_key(name: &str) -> String {
     if is_bare_key(name) { name.to_owned() } else { quote(name) }
 }
 
 /// Formats `text` as a TOML basic string.
-fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
     for character in text.chars() {

@@ -10,11 +10,14 @@
 //! references may use. Last, one module per table (`service`, `health`, `route` and so on) reads
 //! the values and resolves references. `docs/reference/manifest.md` is the user's reference.
 
+mod config;
+mod config_table;
 mod data;
 mod defaults;
 mod encoding;
 mod env_file;
 mod expand;
+mod files;
 mod health;
 mod interpolation;
 mod lifecycle;
@@ -32,6 +35,7 @@ mod route;
 mod saga;
 mod saga_json;
 mod schedule;
+mod secret;
 mod section;
 mod service;
 mod subscription;

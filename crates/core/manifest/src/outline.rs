@@ -1,10 +1,10 @@
-//! The first pass over a manifest, which collects its services, ports, routes and sagas.
+//! The first pass over a manifest, which collects the names that it declares.
 //!
 //! References may point forward, so all names must be known before any is resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_spec::{Kind, Port, Protocol};
+use synod_spec::{Kind, Port, Protocol, SecretSource};
 use synod_text::did_you_mean;
 use synod_toml::{TomlEntry, TomlNode};
 
@@ -17,6 +17,8 @@ pub(crate) struct ManifestOutline<'a> {
     pub(crate) services: BTreeMap<&'a str, OutlineService<'a>>,
     pub(crate) routes: BTreeSet<&'a str>,
     pub(crate) sagas: BTreeSet<&'a str>,
+    pub(crate) configs: BTreeSet<&'a str>,
+    pub(crate) secrets: BTreeMap<String, SecretSource>,
 }
 
 /// The parts of a service that references can use.
@@ -29,7 +31,7 @@ pub(crate) struct OutlineService<'a> {
 }
 
 impl<'a> ManifestOutline<'a> {
-    /// Reads the names, kinds and ports.
+    /// Reads the names, kinds and ports. The caller adds configurations and secrets.
     pub(crate) fn read(
         reader: &ManifestReader<'_>,
         services: &'a [TomlEntry],
@@ -46,6 +48,7 @@ impl<'a> ManifestOutline<'a> {
             services: services.iter().map(outline).collect(),
             routes: routes.iter().map(|entry| entry.key.as_str()).collect(),
             sagas: sagas.iter().map(|entry| entry.key.as_str()).collect(),
+            ..Self::default()
         }
     }
 

@@ -1,14 +1,15 @@
 //! The parser's entry point: applies profiles and reads the top-level tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-use synod_spec::App;
+use synod_spec::{App, SecretSource};
 use synod_text::did_you_mean;
 use synod_toml::{NodeValue, TomlEntry, TomlNode, TomlProblem};
 
 use crate::ManifestOptions;
+use crate::config::{CONFIG_SOURCES, ConfigScope};
 use crate::data::check_data_dirs_disjoint;
 use crate::name::read_app_name;
 use crate::need::check_cycles;
@@ -19,6 +20,7 @@ use crate::retention::read_retention;
 use crate::route::{check_conflicts, read_route};
 use crate::saga::{check_nested, read_saga};
 use crate::schedule::read_schedule;
+use crate::secret::{SECRET_SOURCES, read_secret};
 use crate::section::{ManifestSection, SectionKeys, open_map};
 use crate::service::read_service;
 use crate::subscription::read_subscription;
@@ -28,19 +30,31 @@ use crate::vars::read_vars;
 pub(crate) const APP_KEYS: SectionKeys = SectionKeys {
     supported: &[
         "app",
+        "config",
         "events",
         "profile",
         "route",
         "saga",
         "schedule",
+        "secret",
         "service",
         "subscription",
         "vars",
     ],
-    planned: &["config", "include", "namespace", "secret"],
+    planned: &["include", "namespace"],
 };
 pub(crate) const PROFILE_KEYS: SectionKeys = SectionKeys {
-    supported: &["events", "route", "saga", "schedule", "service", "subscription", "vars"],
+    supported: &[
+        "config",
+        "events",
+        "route",
+        "saga",
+        "schedule",
+        "secret",
+        "service",
+        "subscription",
+        "vars",
+    ],
     planned: &[],
 };
 
@@ -99,10 +113,17 @@ pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, 
 /// Returns the names of a manifest's profiles, or nothing if `text` is not valid TOML.
 #[must_use]
 pub fn profiles(text: &str) -> Vec<String> {
-    let root = TomlNode::parse(text).ok();
-    let profiles = root.as_ref().and_then(|root| root.get("profile"));
-    let entries = profiles.map(TomlNode::entries).unwrap_or_default();
-    entries.iter().map(|entry| entry.key.clone()).collect()
+    let Ok(root) = TomlNode::parse(text) else { return Vec::new() };
+    profile_names(&root).map(str::to_owned).collect()
+}
+
+/// Returns the names in `[profile]`, and then those that only configurations have a layer for.
+fn profile_names(root: &TomlNode) -> impl Iterator<Item = &str> {
+    let configs = root.get("config").map(TomlNode::entries).unwrap_or_default();
+    let layers = configs.iter().filter_map(|config| config.node.get("profiles"));
+    let entries = root.get("profile").into_iter().chain(layers).flat_map(TomlNode::entries);
+    let mut seen = BTreeSet::new();
+    entries.map(|entry| entry.key.as_str()).filter(move |name| seen.insert(*name))
 }
 
 fn read_document(text: &str, path: &Path) -> Result<TomlNode, SyntaxError> {
@@ -133,7 +154,7 @@ fn check_profiles<'n>(
     selected_profile: Option<&str>,
 ) -> Vec<&'n str> {
     let entries = root.get("profile").and_then(|node| open_map(reader, node)).unwrap_or_default();
-    let names = || entries.iter().map(|entry| entry.key.as_str());
+    let names = || profile_names(root);
     if entries.len() > PROFILES_MAX {
         let message = format!("at most {PROFILES_MAX} profiles, found {}", entries.len());
         reader.report_at(&entries[PROFILES_MAX].key_span, "profile", message, None);
@@ -151,7 +172,8 @@ fn check_profiles<'n>(
     }
     let usable =
         |entry: &&TomlEntry| ManifestSection::open(reader, &entry.node, &PROFILE_KEYS).is_some();
-    entries.iter().filter(usable).map(|entry| entry.key.as_str()).collect()
+    let without_table = names().skip(entries.len()).find(|name| selected_profile == Some(*name));
+    entries.iter().filter(usable).map(|entry| entry.key.as_str()).chain(without_table).collect()
 }
 
 /// Returns the manifest with the named profile merged in.
@@ -162,9 +184,38 @@ fn with_profile(root: &TomlNode, name: Option<&str>) -> TomlNode {
         if let NodeValue::Table(entries) = &mut profile.value {
             entries.retain(|entry| PROFILE_KEYS.supported.contains(&entry.key.as_str()));
         }
+        remove_replaced_sources(&mut merged, &profile);
         merged.merge(&profile);
     }
     merged
+}
+
+/// Removes the source of each configuration and secret for which `profile` sets another kind.
+fn remove_replaced_sources(root: &mut TomlNode, profile: &TomlNode) {
+    for table in entries_mut(root) {
+        let sources = match table.key.as_str() {
+            "config" => CONFIG_SOURCES,
+            "secret" => SECRET_SOURCES,
+            _ => continue,
+        };
+        for entry in entries_mut(&mut table.node) {
+            if let Some(overlay) = profile.get(&table.key).and_then(|table| table.get(&entry.key))
+                && let Some(source) = sources.into_iter().find(|key| overlay.get(key).is_some())
+                && let NodeValue::Table(fields) = &mut entry.node.value
+            {
+                // `from` excludes every other key.
+                let is_compatible = |key: &str| source != "from" && !sources.contains(&key);
+                fields.retain(|field| field.key == source || is_compatible(&field.key));
+            }
+        }
+    }
+}
+
+fn entries_mut(node: &mut TomlNode) -> &mut [TomlEntry] {
+    match &mut node.value {
+        NodeValue::Table(entries) => entries,
+        _ => &mut [],
+    }
 }
 
 fn profile_spans(root: &TomlNode, name: Option<&str>) -> Vec<Range<usize>> {
@@ -192,14 +243,19 @@ fn read_app(
     if let Some(dir) = &options.daemon_dir {
         reader.set_daemon_dir(dir);
     }
-    let app = read_top_level_tables(&reader, path, root);
+    let app = read_top_level_tables(&reader, path, root, options.profile.as_deref());
     match app {
         Some(app) if !reader.has_problems() => Ok(app),
         _ => Err(reader.into_problems()),
     }
 }
 
-fn read_top_level_tables(reader: &ManifestReader<'_>, path: &Path, root: &TomlNode) -> Option<App> {
+fn read_top_level_tables(
+    reader: &ManifestReader<'_>,
+    path: &Path,
+    root: &TomlNode,
+    profile: Option<&str>,
+) -> Option<App> {
     let section = ManifestSection::open(reader, root, &APP_KEYS)?;
     let name = section.require("app", "name the app in the first line: app = \"shop\"");
     let name = name.and_then(|node| read_app_name(reader, node));
@@ -211,8 +267,19 @@ fn read_top_level_tables(reader: &ManifestReader<'_>, path: &Path, root: &TomlNo
         |key| section.get(key).and_then(|node| open_map(reader, node)).unwrap_or_default();
     let (route_entries, saga_entries) = (entries("route"), entries("saga"));
 
-    let outline = ManifestOutline::read(reader, service_entries, route_entries, saga_entries);
+    let mut outline = ManifestOutline::read(reader, service_entries, route_entries, saga_entries);
     let base = path.parent().unwrap_or(path);
+    let config_scope = ConfigScope { reader, app: name.as_deref(), base, profile };
+    let mut configs = BTreeMap::new();
+    for entry in entries("config") {
+        outline.configs.insert(&entry.key);
+        configs.extend(config_scope.read(entry).map(|config| (entry.key.clone(), config)));
+    }
+    for entry in entries("secret") {
+        // Declare an invalid secret anyway, so that its uses cause no further errors.
+        let source = read_secret(reader, entry, base).unwrap_or(SecretSource::Command);
+        outline.secrets.insert(entry.key.clone(), source);
+    }
     let mut edges = Vec::new();
     let mut services = BTreeMap::new();
     for entry in service_entries {
@@ -255,8 +322,8 @@ fn read_top_level_tables(reader: &ManifestReader<'_>, path: &Path, root: &TomlNo
         sagas,
         schedules,
         retention,
-        configs: BTreeMap::new(),
-        secrets: BTreeMap::new(),
+        configs,
+        secrets: outline.secrets,
     })
 }
 

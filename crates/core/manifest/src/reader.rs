@@ -3,9 +3,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use synod_spec::resolve_path;
 use synod_text::{did_you_mean, format_duration, parse_duration};
 use synod_toml::{NodeValue, SourceFile, TomlNode, TomlProblem};
 
@@ -110,6 +111,21 @@ impl<'a> ManifestReader<'a> {
         Some(substituted)
     }
 
+    /// Reads a path, and resolves it against `base`.
+    pub(crate) fn path(&self, node: &TomlNode, base: &Path) -> Option<PathBuf> {
+        let path = self.string(node)?;
+        if path.is_empty() {
+            self.report(node, "is empty");
+            return None;
+        }
+        Some(resolve_path(base, &path))
+    }
+
+    /// Returns the value as the manifest spells it.
+    pub(crate) fn source_text(&self, node: &TomlNode) -> &str {
+        self.source.text().get(node.span.clone()).unwrap_or_default()
+    }
+
     /// Splits `text` into literals and references, and substitutes variables.
     pub(crate) fn pieces(&self, node: &TomlNode, text: &str) -> Option<Vec<TextPiece>> {
         if text.contains('\0') {
@@ -150,8 +166,7 @@ impl<'a> ManifestReader<'a> {
     /// hide the reference.
     pub(crate) fn reference_span(&self, node: &TomlNode, reference: &str) -> Range<usize> {
         let reference_text = format!("${{{reference}}}");
-        let raw = self.source.text().get(node.span.clone()).unwrap_or_default();
-        match raw.find(&reference_text) {
+        match self.source_text(node).find(&reference_text) {
             Some(index) => node.span.start + index..node.span.start + index + reference_text.len(),
             None => node.span.clone(),
         }

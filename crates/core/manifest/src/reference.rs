@@ -1,10 +1,11 @@
 //! Resolves and validates references such as `${service.api.url}`.
 
-use synod_spec::{EndpointPart, Template, TemplateSegment};
+use synod_spec::{EndpointPart, SecretSource, Template, TemplateSegment};
 use synod_text::did_you_mean;
 use synod_toml::TomlNode;
 
 use crate::interpolation::TextPiece;
+use crate::name::is_env_name;
 use crate::outline::{ManifestOutline, OutlineService};
 use crate::reader::{ESCAPE_HELP, ManifestReader, labeled_list};
 
@@ -36,8 +37,10 @@ impl ServiceScope<'_> {
         Some(template)
     }
 
-    fn resolve(&self, reference: &str) -> Result<TemplateSegment, (String, String)> {
+    /// Resolves the text between `${` and `}`. Fails with a message and a hint.
+    pub(crate) fn resolve(&self, reference: &str) -> Result<TemplateSegment, (String, String)> {
         if let Some(variable) = reference.strip_prefix("env.") {
+            self.check_not_secret(variable.split_once(":-").map_or(variable, |(name, _)| name))?;
             return read_env_reference(variable);
         }
         let keys: Vec<&str> = reference.split('.').collect();
@@ -65,9 +68,8 @@ impl ServiceScope<'_> {
                 let part = parse_endpoint_part(part)?;
                 self.endpoint(service, Some(port), part)
             }
-            ["config" | "secret", ..] => {
-                Err((format!("${{{reference}}}: not supported yet"), REFERENCE_HELP.to_owned()))
-            }
+            ["config", name, key @ ..] => self.config(name, key),
+            ["secret", name, part @ ..] => self.secret(name, part),
             [name] if is_shell_variable(name) => {
                 let intended = match (*name, self.service.ports.is_empty()) {
                     ("PORT", false) => "instance.port".to_owned(),
@@ -81,6 +83,36 @@ impl ServiceScope<'_> {
                 format!("unknown reference ${{{reference}}}"),
                 format!("{REFERENCE_HELP}; {ESCAPE_HELP}"),
             )),
+        }
+    }
+
+    fn config(&self, name: &str, key: &[&str]) -> Result<TemplateSegment, (String, String)> {
+        check_declared("configuration", name, self.outline.configs.iter().copied())?;
+        if key.contains(&"") {
+            let help = format!("write ${{config.{name}.KEY}}, or ${{config.{name}}} for all of it");
+            return Err(("the key has an empty part".to_owned(), help));
+        }
+        Ok(TemplateSegment::Config { name: name.to_owned(), key: key.join(".") })
+    }
+
+    fn secret(&self, name: &str, part: &[&str]) -> Result<TemplateSegment, (String, String)> {
+        check_declared("secret", name, self.outline.secrets.keys().map(String::as_str))?;
+        if !matches!(part, [] | ["previous"]) {
+            let help = format!("write secret.{name} or secret.{name}.previous");
+            return Err((format!("a secret has no part {:?}", part.join(".")), help));
+        }
+        Ok(TemplateSegment::Secret { name: name.to_owned(), previous: !part.is_empty() })
+    }
+
+    /// Rejects the variable of a secret, because `${env.NAME}` is saved unencrypted.
+    fn check_not_secret(&self, variable: &str) -> Result<(), (String, String)> {
+        let source = SecretSource::Env(variable.to_owned());
+        match self.outline.secrets.iter().find(|(_, other)| **other == source) {
+            Some((name, _)) => Err((
+                format!("{variable} holds secret {name:?}, and would be saved unencrypted"),
+                format!("write ${{secret.{name}}} in env"),
+            )),
+            None => Ok(()),
         }
     }
 
@@ -98,13 +130,21 @@ impl ServiceScope<'_> {
     }
 
     fn route(&self, route: &str) -> Result<String, (String, String)> {
-        if self.outline.routes.contains(route) {
-            return Ok(route.to_owned());
-        }
-        let suggestion = did_you_mean(route, self.outline.routes.iter().copied());
-        let message = format!("there is no route {route:?}{suggestion}");
-        Err((message, labeled_list("the routes are", &self.outline.routes)))
+        check_declared("route", route, self.outline.routes.iter().copied())?;
+        Ok(route.to_owned())
     }
+}
+
+fn check_declared<'n>(
+    noun: &str,
+    name: &str,
+    declared: impl Iterator<Item = &'n str> + Clone,
+) -> Result<(), (String, String)> {
+    if declared.clone().any(|other| other == name) {
+        return Ok(());
+    }
+    let message = format!("there is no {noun} {name:?}{}", did_you_mean(name, declared.clone()));
+    Err((message, labeled_list(&format!("the {noun}s are"), declared)))
 }
 
 /// Parses `NAME` or `NAME:-default`, as in a shell.
@@ -113,12 +153,7 @@ fn read_env_reference(text: &str) -> Result<TemplateSegment, (String, String)> {
         Some((name, default)) => (name, Some(default.to_owned())),
         None => (text, None),
     };
-    let is_name = |name: &str| {
-        let is_letter = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
-        name.bytes().next().is_some_and(is_letter)
-            && name.bytes().all(|byte| is_letter(byte) || byte.is_ascii_digit())
-    };
-    if !is_name(name) {
+    if !is_env_name(name) {
         let help = "write ${env.NAME}, or ${env.NAME:-default}";
         return Err((format!("{name:?} is not a valid variable name"), help.to_owned()));
     }
@@ -135,7 +170,8 @@ fn is_shell_variable(text: &str) -> bool {
 
 const SHELL_VARIABLE_HELP: &str = "${env.NAME} reads the environment of `synod up`; for a variable of a shell in `run`, write \
      $NAME or $${NAME}";
-const REFERENCE_HELP: &str = "references are ${vars.NAME}, ${env.NAME}, ${app.name}, ${daemon.dir}, ${instance.id}, \
+const REFERENCE_HELP: &str = "references are ${vars.NAME}, ${env.NAME}, ${config.NAME.KEY}, \
+     ${secret.NAME}, ${app.name}, ${daemon.dir}, ${instance.id}, \
      ${instance.slot}, ${instance.port}, ${service.NAME.url}, ${service.NAME.PORT.url} and \
      ${route.NAME.url}, the last three also with host or port instead of url";
 

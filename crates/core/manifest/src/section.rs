@@ -79,6 +79,18 @@ impl<'a> ManifestSection<'a> {
         node
     }
 
+    /// Returns the first entry among `keys`, which exclude each other, and reports the others.
+    pub(crate) fn one_of(&self, keys: &[&str]) -> Option<&'a TomlEntry> {
+        let mut found = self.entries.iter().filter(|entry| keys.contains(&entry.key.as_str()));
+        let first = found.next()?;
+        for entry in found {
+            let message = format!("cannot be combined with {}", first.key);
+            let help = labeled_list("write only one of", keys);
+            self.reader.report_at(&entry.key_span, &entry.node.path, message, Some(help));
+        }
+        Some(first)
+    }
+
     /// Returns whether the table has any of `keys`, even unsupported ones.
     pub(crate) fn contains_any(&self, keys: &[&str]) -> bool {
         self.entries.iter().any(|entry| keys.contains(&entry.key.as_str()))
@@ -119,6 +131,9 @@ fn check_key(reader: &ManifestReader<'_>, entry: &TomlEntry, keys: &SectionKeys)
         "task" | "tasks" => "a task is a service: [service.NAME] with kind = \"task\"".to_owned(),
         path if path.starts_with("service.") && key == "schedule" => {
             "[schedule.NAME] publishes an event at set times, and a [subscription.NAME] sends it to a service".to_owned()
+        }
+        path if path.starts_with("secret.") && key == "value" => {
+            "a manifest never holds a secret's value: use env, file, generate or `synod secret set`".to_owned()
         }
         _ => labeled_list("the keys here are", keys.supported),
     });

@@ -9,6 +9,7 @@ use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::data::read_data;
 use crate::defaults;
+use crate::files::{read_files, read_reload};
 use crate::health::read_health;
 use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::name::check_name;
@@ -26,11 +27,13 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "dir",
         "env",
         "env_file",
+        "files",
         "health",
         "instances",
         "kind",
         "needs",
         "ports",
+        "reload",
         "restart",
         "run",
         "stdin",
@@ -41,7 +44,6 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
     ],
     planned: &[
         "args",
-        "files",
         "ignore",
         "image",
         "isolate",
@@ -50,7 +52,6 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "overlap",
         "place",
         "pull",
-        "reload",
         "resources",
         "schedule",
         "singleton",
@@ -62,9 +63,6 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
 
 /// Variables that Synod sets for every instance.
 const RESERVED_ENV: [&str; 4] = ["SYNOD_APP", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT"];
-/// Variables that Synod sets for an instance with a data directory.
-const RESERVED_WITH_DATA: [&str; 5] =
-    ["SYNOD_APP", "SYNOD_DATA", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT"];
 
 /// Reads a service and appends its dependencies to `edges`. `base` is the manifest's directory.
 pub(crate) fn read_service<'a>(
@@ -100,10 +98,16 @@ pub(crate) fn read_service<'a>(
         Some(node) => read_data(scope, node, base, instances.unwrap_or_default()).map(Some),
         None => Some(None),
     };
-    let reserved: &[&str] =
-        if section.get("data").is_some() { &RESERVED_WITH_DATA } else { &RESERVED_ENV };
+    let files = section.get("files").map_or(Some(BTreeMap::new()), |node| read_files(scope, node));
+    let has_files = files.as_ref().is_none_or(|files| !files.is_empty());
+    let reload = section
+        .get("reload")
+        .map_or(Some(Reload::Roll), |node| read_reload(scope, node, has_files));
+    let mut reserved = RESERVED_ENV.to_vec();
+    reserved.extend(section.get("data").map(|_| "SYNOD_DATA"));
+    reserved.extend(has_files.then_some("SYNOD_FILES"));
     let env =
-        section.get("env").map_or(Some(BTreeMap::new()), |node| read_env(scope, node, reserved));
+        section.get("env").map_or(Some(BTreeMap::new()), |node| read_env(scope, node, &reserved));
     let paths = |key, base| match section.get(key) {
         Some(node) => read_paths(reader, node, base),
         None => Some(Vec::new()),
@@ -140,6 +144,8 @@ pub(crate) fn read_service<'a>(
         needs: needs?,
         env: env?,
         env_files: env_files?,
+        files: files?,
+        reload: reload?,
         user: user.map_or(Some(None), |user| user.map(Some))?,
         watch: watch?,
         close_stdin: close_stdin?,
@@ -147,8 +153,6 @@ pub(crate) fn read_service<'a>(
         restart: restart?,
         stop: stop?,
         update_order: None,
-        files: BTreeMap::new(),
-        reload: Reload::Roll,
     };
     if let Some(node) = section.get("update") {
         service.update_order = read_update(scope, node, &service)?;
@@ -188,6 +192,12 @@ fn read_run(scope: ServiceScope<'_>, node: &TomlNode) -> Option<Vec<Template>> {
         }
     };
     let words = words?;
+    let mut segments = words.iter().flat_map(|word| &word.segments);
+    if let Some(secret) = segments.find(|part| matches!(part, TemplateSegment::Secret { .. })) {
+        let message = format!("{secret} cannot be an argument, which every user can see");
+        reader.report_help(node, message, "pass the secret in env or files");
+        return None;
+    }
     if let Some(name) = variable_before_program(&words) {
         let message = format!("{name}=... is not a program: variable assignments need a shell");
         reader.report_help(node, message, format!("move it to env: env = {{ {name} = \"...\" }}"));
@@ -223,15 +233,7 @@ fn read_paths(reader: &ManifestReader<'_>, node: &TomlNode, base: &Path) -> Opti
             return None;
         }
     };
-    let read = |node| {
-        let path = reader.string(node)?;
-        if path.is_empty() {
-            reader.report(node, "is empty");
-            return None;
-        }
-        Some(resolve_path(base, &path))
-    };
-    let paths: Vec<_> = nodes.iter().map(read).collect();
+    let paths: Vec<_> = nodes.iter().map(|node| reader.path(node, base)).collect();
     paths.into_iter().collect()
 }
 

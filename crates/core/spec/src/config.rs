@@ -121,6 +121,22 @@ pub enum ConfigFormat {
     Yaml,
 }
 
+impl ConfigFormat {
+    pub const ALL: [Self; 5] = [Self::Json, Self::Properties, Self::Text, Self::Toml, Self::Yaml];
+
+    /// Returns the format's name in a manifest.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Json => "json",
+            Self::Properties => "properties",
+            Self::Text => "text",
+            Self::Toml => "toml",
+            Self::Yaml => "yaml",
+        }
+    }
+}
+
 /// The origin of a secret's value. A manifest never contains the value itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretSource {
@@ -156,6 +172,22 @@ impl fmt::Display for FileSource {
     }
 }
 
+/// Checks a key of [`Service::files`].
+///
+/// # Errors
+/// Fails with the reason if the name could leave `$SYNOD_FILES` or cannot be created.
+pub fn check_file_name(name: &str) -> Result<(), &'static str> {
+    if name.starts_with('/') || name.split('/').any(|part| part.starts_with("..")) {
+        Err("must be relative to $SYNOD_FILES, with no part that starts with ..")
+    } else if name.split('/').any(|part| matches!(part, "" | ".")) {
+        Err("must not have a part that is empty or a single dot")
+    } else if name.len() > 200 || name.contains(char::is_control) {
+        Err("must have at most 200 bytes, and no control characters")
+    } else {
+        Ok(())
+    }
+}
+
 /// The action that follows a change to a service's files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Reload {
@@ -168,6 +200,11 @@ pub enum Reload {
     Roll,
     /// Replaces the files, then sends this signal. The name has no `SIG`.
     Signal(String),
+}
+
+impl Reload {
+    /// The signals that [`Self::Signal`] may name.
+    pub const SIGNALS: [&str; 6] = ["ALRM", "HUP", "INT", "QUIT", "USR1", "USR2"];
 }
 
 /// Formats the action in manifest syntax.

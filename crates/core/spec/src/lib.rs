@@ -17,7 +17,9 @@ pub use app::{
     ProbeAction, Protocol, ROUTE_TIMEOUT, Restart, Retention, Route, RouteTarget, SagaAction,
     SagaSpec, SagaStep, Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
 };
-pub use config::{ConfigFormat, ConfigSource, ConfigSpec, FileSource, Reload, SecretSource};
+pub use config::{
+    ConfigFormat, ConfigSource, ConfigSpec, FileSource, Reload, SecretSource, check_file_name,
+};
 pub use install::is_install_only;
 pub use path::resolve_path;
 pub use probe::ProbeRole;

@@ -1,6 +1,7 @@
 //! Tests of the manifest crate's public API.
 
 mod aliases;
+mod config;
 mod expanding;
 mod parsing;
 mod problems;

@@ -6,7 +6,7 @@ const REFERENCE: &str = include_str!("../../../../../docs/reference/manifest.md"
 const COMPOSE: &str = include_str!("../../../../../docs/start/compose.md");
 
 /// Each table, with the lines that it needs to be valid.
-const MINIMAL_TABLES: [(&str, &str); 14] = [
+const MINIMAL_TABLES: [(&str, &str); 16] = [
     ("", "app = \"a\"\n[service.s]\nrun = \"x\"\n"),
     ("service.s", ""),
     ("service.s.build", "command = \"x\"\n"),
@@ -16,6 +16,8 @@ const MINIMAL_TABLES: [(&str, &str); 14] = [
     ("service.s.restart", ""),
     ("service.s.stop", ""),
     ("service.s.update", ""),
+    ("config.c", "value = \"x\"\n"),
+    ("secret.s", ""),
     ("events", ""),
     ("route.r", "to = \"s\"\n"),
     ("saga.s", "steps = [{ name = \"x\", sleep = \"1s\" }]\n"),
@@ -84,5 +86,5 @@ fn planned_keys_are_rejected() {
             keys += 1;
         }
     }
-    assert_eq!(keys, 31);
+    assert_eq!(keys, 27);
 }
