@@ -11,14 +11,14 @@ mod run;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_base::Digest;
 use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind, Interrupts, Reporter};
-use synod_spec::{App, Service};
+use synod_spec::{App, Service, resolve_path};
 use synod_sys::lock::{Error as LockError, LockFile};
 
 use crate::{program, sources};
@@ -133,12 +133,22 @@ pub fn scan(app: &App, data_dir: &DataDir) -> BuildScan {
 }
 
 /// Returns the paths that are never build inputs: the manifest, whose commands are tracked
-/// separately, and the services' data and env files.
+/// separately, the services' data and env files, and the files of configurations and secrets that no
+/// build command names.
 fn input_exclusions(app: &App, data_dir: &DataDir) -> InputExclusions {
     let mut paths = sources::data_directories(app, data_dir);
     paths.extend(app.services.values().flat_map(|service| service.env_files.iter().cloned()));
+    let files = app.config_and_secret_files().into_iter();
+    paths.extend(files.filter(|file| !is_named_by_build(app, file)).cloned());
     paths.insert(app.path.clone());
     InputExclusions { paths, manifest_dir: app.path.parent().unwrap_or(&app.path).to_owned() }
+}
+
+fn is_named_by_build(app: &App, file: &Path) -> bool {
+    app.services.values().any(|Service { build, dir, .. }| {
+        let mut paths = build.iter().flat_map(|build| sources::script_paths(dir, &build.command));
+        paths.any(|path| resolve_path(dir, &path.to_string_lossy()) == file)
+    })
 }
 
 /// Returns the services that `up` would build, with their commands.

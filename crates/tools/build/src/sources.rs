@@ -60,11 +60,13 @@ pub struct SourceScan {
 /// Finds and fingerprints the sources of all services.
 pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
     let data_dirs = data_directories(app, data_dir);
+    let versioned_files = app.config_and_secret_files();
     let mut scan = SourceScan::default();
     for service in app.services.values() {
         let mut finder = SourceFinder {
             service,
             data_dirs: &data_dirs,
+            versioned_files: &versioned_files,
             sources: Sources::default(),
             scan: &mut scan,
         };
@@ -163,6 +165,8 @@ fn is_path(program: &str) -> bool {
 struct SourceFinder<'a> {
     service: &'a Service,
     data_dirs: &'a BTreeSet<PathBuf>,
+    /// The files of configurations and secrets. They are sources only where a service names them.
+    versioned_files: &'a [&'a PathBuf],
     sources: Sources,
     scan: &'a mut SourceScan,
 }
@@ -324,6 +328,8 @@ impl SourceFinder<'_> {
         is_wanted: impl Fn(&Path) -> bool,
     ) -> Option<(String, BTreeMap<String, String>)> {
         let prefix = self.relative_path(root);
+        let is_wanted =
+            |path: &Path| is_wanted(path) && self.versioned_files.iter().all(|file| *file != path);
         let Some(tree) = FileTree::read(root, self.data_dirs, is_wanted) else {
             self.scan.warnings.push(format!(
                 "too many files under {} to detect changes; list the sources of service.{} in \

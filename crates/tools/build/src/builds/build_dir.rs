@@ -21,6 +21,7 @@ pub(super) struct BuildDir<'a> {
     records_dir: PathBuf,
     exclusions: &'a InputExclusions,
     dir: &'a Path,
+    secret_variables: Vec<&'a str>,
     builds: BTreeMap<&'a str, Vec<(&'a Service, &'a Build)>>,
 }
 
@@ -38,6 +39,7 @@ impl<'a> BuildDir<'a> {
                 records_dir: records_dir.to_owned(),
                 exclusions,
                 dir: &service.dir,
+                secret_variables: app.secret_variables().collect(),
                 builds: BTreeMap::new(),
             });
             build_dir.builds.entry(&build.command).or_default().push((service, build));
@@ -91,8 +93,15 @@ impl<'a> BuildDir<'a> {
         };
         for command in &stale {
             let (service, build) = self.builds[command][0];
-            if let Err(error) =
-                run(service, build, &self.path("process"), reporter, interrupts).await
+            if let Err(error) = run(
+                service,
+                build,
+                &self.path("process"),
+                &self.secret_variables,
+                reporter,
+                interrupts,
+            )
+            .await
             {
                 self.write(
                     command,

@@ -55,7 +55,7 @@ pub struct FileStamp {
 /// Paths that are never build inputs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InputExclusions {
-    /// Data directories, the manifest and env files.
+    /// Data directories, the manifest, env files, and the files of configurations and secrets.
     pub paths: BTreeSet<PathBuf>,
     /// The manifest's directory.
     pub manifest_dir: PathBuf,

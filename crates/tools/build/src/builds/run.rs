@@ -32,11 +32,13 @@ enum BuildOutcome {
     TimedOut,
 }
 
-/// Runs the build of `service`. All builds of a directory share `pid_file`.
+/// Runs the build of `service`. All builds of a directory share `pid_file`. The build does not inherit
+/// `secret_variables`.
 pub(super) async fn run(
     service: &Service,
     build: &Build,
     pid_file: &Path,
+    secret_variables: &[&str],
     reporter: &dyn Reporter,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
@@ -46,7 +48,11 @@ pub(super) async fn run(
         terminate(group, async {}, interrupts).await;
     }
     reporter.message(&format!("building {name}: {}", build.command));
-    let mut child = Command::new("sh")
+    let mut command = Command::new("sh");
+    for name in secret_variables {
+        command.env_remove(name);
+    }
+    let mut child = command
         .args(["-c", &build.command])
         .current_dir(&service.dir)
         .stdin(Stdio::null())
