@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use synod_agent::offline;
 use synod_api::ShutdownResponse;
 use synod_client::{AdminClient, ProbeReply};
-use synod_datadir::{DataDir, StoreChoice};
+use synod_datadir::{DataDir, StoreChoice, secret_variables};
 use synod_operation::{DirectoryHeldError, Failure, FailureKind, Reporter, is_gone, kind_of};
 use synod_sys::lock::{LockFile, LockHolder};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -201,6 +201,9 @@ async fn spawn_daemon(
     let program = env::current_exe().context("failed to locate the synod executable")?;
     let mut command = command(data_dir, &program, log);
     for name in unset {
+        command.env_remove(name);
+    }
+    for name in secret_variables::load(data_dir)? {
         command.env_remove(name);
     }
     command.envs(overrides.iter().copied());

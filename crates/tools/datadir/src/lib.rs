@@ -6,6 +6,7 @@ mod data_dir;
 mod external_store;
 mod local_cluster;
 pub mod pending_down;
+pub mod secret_variables;
 pub mod start_failure;
 mod store_choice;
 mod store_members;
