@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use jiff::Timestamp;
 use synod_agent::offline;
+use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::log_lines;
 use synod_client::{AdminClient, JsonLineStream};
 use synod_correlate::printable;
@@ -21,16 +22,12 @@ use synod_placement::{Desired, ExitCause, Instance, JobState, NEVER_MS, Phase, S
 use synod_spec::Kind;
 use synod_term::Terminal;
 
-use crate::deadline::CommandDeadline;
 use crate::needs::transitive_needs;
 use crate::view::{LiveDisplay, PendingServices};
 use display_events::{DisplayEvent, DisplayEvents};
 
 /// The maximum number of pending services listed in a message.
 const LISTED_MAX: usize = 20;
-
-/// The number of consecutive failures after which waiting for a service is abandoned.
-const FAILURES_MAX: u32 = 3;
 
 /// The delay before a restart or stop prints its pending services.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(3);
@@ -571,21 +568,10 @@ fn is_unready(report: &InstanceReport) -> bool {
 
 /// Returns a selected service that has failed too often to keep waiting for it.
 fn find_failing(status: &AppStatus, is_selected: impl Fn(&str) -> bool) -> Option<&str> {
-    let failing = status.services.iter().find(|service| {
-        is_selected(&service.name)
-            && service.instances.iter().any(|report| {
-                let Instance { failures, not_before_ms, .. } = report.instance;
-                // While an old instance still serves, only failures of the new version count.
-                let is_replacement =
-                    report.status.is_none() && report.instance.version == service.version;
-                let has_failed = match service.summary.state {
-                    ServiceState::Failed => true,
-                    ServiceState::Degraded | ServiceState::Updating => is_replacement,
-                    _ => false,
-                };
-                has_failed && (failures >= FAILURES_MAX || not_before_ms == NEVER_MS)
-            })
-    });
+    let failing = status
+        .services
+        .iter()
+        .find(|service| is_selected(&service.name) && service.keeps_failing());
     failing.map(|service| service.name.as_str())
 }
 

@@ -6,7 +6,9 @@ use anyhow::Result;
 use clap::Args;
 use futures_util::future::join_all;
 use synod_agent::offline;
+use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::manifest_file::{self, LocalManifest};
+use synod_cli_session::wait::WaitArgs;
 use synod_cli_session::{CliSession, pending, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::data_plane;
@@ -20,8 +22,6 @@ use synod_sys::lock::LockFile;
 use synod_term::Exit;
 
 use crate::app_watcher::AppWatcher;
-use crate::deadline::CommandDeadline;
-use crate::wait::WaitArgs;
 use crate::watchdog;
 
 /// The effect of the first Ctrl-C while an app is stopping.

@@ -4,7 +4,9 @@ use anyhow::Result;
 use clap::Args;
 use synod_api::RestartBody;
 use synod_build::{builds, sources};
+use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::manifest_file::LocalManifest;
+use synod_cli_session::wait::WaitArgs;
 use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::manifest::applied;
 use synod_daemon::launch;
@@ -14,9 +16,7 @@ use synod_spec::{App, Kind};
 use synod_term::Exit;
 
 use crate::app_watcher::{AppWatcher, ServiceGoal, WaitOutcome};
-use crate::deadline::CommandDeadline;
 use crate::needs::sort_dependents_first;
-use crate::wait::WaitArgs;
 use crate::{lost_data, watchdog};
 
 /// Replace the instances of services.

@@ -12,6 +12,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::value::RawValue;
 use synod_build::builds::{AppLock, BuildPolicy};
+use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
@@ -26,7 +27,6 @@ use tokio::process::Command;
 
 use crate::app_watcher::{AppWatcher, WaitOutcome};
 use crate::child_command;
-use crate::deadline::CommandDeadline;
 use crate::down::{FirstInterrupt, stop_app};
 use crate::watchdog::Watchdog;
 use mounts::SandboxMounts;

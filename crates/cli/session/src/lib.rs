@@ -1,10 +1,12 @@
 //! The context of a command: its data directory, manifest, app and runtime.
 
+pub mod deadline;
 pub mod log_lines;
 pub mod manifest_file;
 pub mod pending;
 pub mod resolve;
 mod session;
 mod store_outage;
+pub mod wait;
 
 pub use session::{CliSession, block_on, run_app_command};

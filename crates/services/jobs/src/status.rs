@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use synod_placement::{
-    Bindings, DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, Phase,
+    Bindings, DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, NEVER_MS,
+    Phase, ServiceState,
 };
 use synod_spec::{Kind, Need, Port, Route};
 
@@ -158,6 +159,23 @@ impl InstanceReport {
 }
 
 impl ServiceStatus {
+    /// Returns whether the service has failed so often in a row that a command should stop waiting.
+    #[must_use]
+    pub fn keeps_failing(&self) -> bool {
+        const FAILURES_MAX: u32 = 3;
+        self.instances.iter().any(|report| {
+            let Instance { failures, not_before_ms, .. } = report.instance;
+            // While an old instance still serves, only failures of the new version count.
+            let is_replacement = report.status.is_none() && report.instance.version == self.version;
+            let has_failed = match self.summary.state {
+                ServiceState::Failed => true,
+                ServiceState::Degraded | ServiceState::Updating => is_replacement,
+                _ => false,
+            };
+            has_failed && (failures >= FAILURES_MAX || not_before_ms == NEVER_MS)
+        })
+    }
+
     /// Returns the live instances of the current version that do not have the service's
     /// configurations and secrets yet.
     pub fn reloading_instances(&self) -> impl Iterator<Item = &InstanceStatus> {

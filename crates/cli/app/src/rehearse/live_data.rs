@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use synod_cli_session::CliSession;
+use synod_cli_session::deadline::CommandDeadline;
 use synod_daemon::launch;
 use synod_isolation::DataCopy;
 use synod_operation::{Failure, FailureKind};
@@ -13,7 +14,6 @@ use synod_term::Exit;
 
 use super::RehearseArgs;
 use crate::app_watcher::ServiceGoal;
-use crate::deadline::CommandDeadline;
 use crate::restart::transition;
 use crate::watchdog::Watchdog;
 

@@ -12,26 +12,26 @@ const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// A deadline that covers both waiting and requests to the daemon.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CommandDeadline {
+pub struct CommandDeadline {
     timeout: Duration,
     expires_at: Instant,
 }
 
 impl CommandDeadline {
-    pub(crate) fn new(timeout: Duration) -> Self {
+    pub fn new(timeout: Duration) -> Self {
         // Clamp the timeout to avoid overflow.
         let expires_at = Instant::now() + timeout.min(Duration::from_secs(1 << 32));
         Self { timeout, expires_at }
     }
 
     /// Completes at the deadline, and returns the timeout as text.
-    pub(crate) async fn elapsed(self) -> String {
+    pub async fn elapsed(self) -> String {
         tokio::time::sleep_until(self.expires_at).await;
         self.to_string()
     }
 
     /// Runs a request to the daemon, and fails if it exceeds the deadline.
-    pub(crate) async fn run<T>(self, request: impl Future<Output = Result<T>>) -> Result<T> {
+    pub async fn run<T>(self, request: impl Future<Output = Result<T>>) -> Result<T> {
         let expires_at = self.expires_at.max(Instant::now() + REQUEST_TIMEOUT_MIN);
         tokio::time::timeout_at(expires_at, request).await.unwrap_or_else(|_| {
             let message = format!(

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::deadline::CommandDeadline;
 
 #[derive(Debug, Args)]
-pub(crate) struct WaitArgs {
+pub struct WaitArgs {
     /// The time to wait for completion; after that the command exits with 5 and the operation
     /// continues
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
@@ -20,7 +20,7 @@ pub(crate) struct WaitArgs {
 
 impl WaitArgs {
     /// Returns a deadline that starts now, or `None` with `--no-wait`.
-    pub(crate) fn deadline(&self) -> Option<CommandDeadline> {
+    pub fn deadline(&self) -> Option<CommandDeadline> {
         (!self.no_wait).then(|| CommandDeadline::new(self.wait))
     }
 }
