@@ -19,6 +19,7 @@ use synod_cli_app::{
 use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, member, migrate, receipt, roster, server, snapshot,
 };
+use synod_cli_config::config;
 use synod_cli_data::{event, logs, projection, saga, subscription, top, trace};
 use synod_cli_session::CliSession;
 use synod_datadir::DataDir;
@@ -84,6 +85,8 @@ enum CliCommand {
     Rehearse(LazyArgs<rehearse::RehearseArgs>),
     /// Check a manifest without running anything
     Check(LazyArgs<check::CheckArgs>),
+    /// Read, change and roll back configurations
+    Config(LazyArgs<config::ConfigArgs>),
     /// List read models, and rebuild them while they serve
     Projection(LazyArgs<projection::ProjectionArgs>),
     /// List services and their addresses
@@ -203,6 +206,7 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Console(args) => console::run(&session, &args),
         CliCommand::Restart(args) => restart::run(&session, &args),
         CliCommand::Stop(args) => restart::run_stop(&session, &args),
+        CliCommand::Config(args) => config::run(&session, &args),
         CliCommand::Projection(args) => projection::run(&session, &args),
         CliCommand::Services(args) => services::run(&session, &args),
         CliCommand::Top(args) => top::run(&session, &args),
