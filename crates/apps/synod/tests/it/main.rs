@@ -9,6 +9,7 @@ mod caller_env;
 mod cluster;
 mod completion;
 mod concurrent_commands;
+mod config_commands;
 mod console;
 mod current_app;
 mod data_plane;
