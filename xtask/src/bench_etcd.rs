@@ -7,7 +7,7 @@
 //!
 //! The client is `load`, a bench of `synod-etcd`.
 
-mod cluster;
+pub(crate) mod cluster;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask --help` lists the commands.
 
+mod bench_config;
 mod bench_daemon;
 mod bench_etcd;
 mod bench_events;
@@ -62,6 +63,8 @@ enum Command {
         #[arg(long, value_name = "FOLDER")]
         screenshots: Option<PathBuf>,
     },
+    /// Measures the time from `config set` to the last of many waiting readers, beside an etcd watch.
+    BenchConfig(bench_config::BenchConfigOptions),
     /// Measures the daemon's start-up, sagas or telemetry.
     BenchDaemon(bench_daemon::BenchDaemonOptions),
     /// Compares three Synod members with three etcd members on this machine.
@@ -142,6 +145,9 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::BenchConsole { screenshots } => {
             Ok(ExitCode::from(u8::from(!interop::bench_console(&root, screenshots.as_deref())?)))
+        }
+        Command::BenchConfig(options) => {
+            bench_config::run(&root, options).map(|()| ExitCode::SUCCESS)
         }
         Command::BenchDaemon(options) => {
             bench_daemon::run(&root, options).map(|()| ExitCode::SUCCESS)

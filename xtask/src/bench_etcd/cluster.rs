@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::child::ChildGuard;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClusterKind {
+pub(crate) enum ClusterKind {
     Etcd,
     Synod,
 }
@@ -122,7 +122,7 @@ impl Drop for BenchCluster {
     }
 }
 
-fn arguments(
+pub(crate) fn arguments(
     kind: ClusterKind,
     number: usize,
     client: u16,
@@ -168,7 +168,7 @@ fn run(load_client: &Path, arguments: &[&str]) -> anyhow::Result<()> {
 
 /// Returns currently free ports, because members need each other's ports before they start. If
 /// another process takes one in the meantime, the member fails to start.
-fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
+pub(crate) fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     let listeners: Vec<_> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     let ports = listeners.iter().map(|listener| Ok(listener.local_addr()?.port()));
