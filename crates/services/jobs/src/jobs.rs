@@ -23,9 +23,10 @@ use crate::{
     ApplyError, ApplyParams, CallerEnvironment, NotFoundError, StatusWatch,
 };
 
-use diff::AppDiff;
+pub use prepare::{JobValues, PreparedApply, RunningApps};
 
 mod diff;
+mod prepare;
 mod rebuild;
 
 /// The number of attempts for an operation that conflicts with concurrent writes.
@@ -70,13 +71,13 @@ impl Jobs {
     /// Fails if the app's name belongs to another manifest, its data is on another node, or the
     /// store fails.
     pub async fn plan(&self, apply: &ApplyParams) -> Result<ApplyPlan, ApplyError> {
-        let snapshot = self.read_for_apply(apply).await?;
-        Ok(AppDiff::new(apply, &snapshot, self.caller.as_deref(), self.node.as_deref())?.plan)
+        Ok(self.prepare_apply(apply, &BTreeMap::new()).await?.plan)
     }
 
     /// Makes the manifest the app's desired state. Unchanged services are not touched.
     ///
-    /// Starts stopped services, and cancels a removal of the app that is in progress.
+    /// Starts stopped services, and cancels a removal of the app that is in progress. Binds no
+    /// configurations or secrets: `synod-deploy` does that with [`Jobs::prepare_apply`].
     ///
     /// Cancel safety: if the future is dropped, the change may or may not have committed.
     ///
@@ -89,24 +90,10 @@ impl Jobs {
     ) -> BoxFuture<'a, Result<ApplyPlan, ApplyError>> {
         Box::pin(async move {
             for _ in 0..MAX_ATTEMPTS {
-                let snapshot = self.read_for_apply(apply).await?;
-                let diff =
-                    AppDiff::new(apply, &snapshot, self.caller.as_deref(), self.node.as_deref())?;
-                self.save_environments(&diff).await?;
-                let mut change = AppTxn::new(&apply.app.name, &snapshot);
-                if let Some(record) = &diff.record {
-                    change.put(keys::app(&apply.app.name), record)?;
-                }
-                for job in &diff.jobs {
-                    change.put(keys::job(&job.app, &job.spec.name), job)?;
-                }
-                for (instance, revision) in &diff.instances {
-                    let key = keys::instance(&instance.app, &instance.id);
-                    change.compares.push(unchanged_condition(key.clone(), *revision));
-                    change.put(key, instance)?;
-                }
-                match self.commit(change).await {
-                    Ok(true) => return Ok(diff.plan),
+                let prepared = self.prepare_apply(apply, &BTreeMap::new()).await?;
+                self.save_environments(&prepared).await?;
+                match self.commit(prepared.txn).await {
+                    Ok(true) => return Ok(prepared.plan),
                     Ok(false) => {}
                     Err(StoreError::Rejected(KeyspaceError::TooManyOps { max })) => {
                         return Err(ApplyError::TooLarge { app: apply.app.name.clone(), max });
@@ -310,20 +297,6 @@ impl Jobs {
         Ok(NotFoundError::new("app", app, apps.map(|(name, _)| name)))
     }
 
-    /// Saves the environments that the changed jobs refer to. They must be on disk before the jobs
-    /// are written.
-    async fn save_environments(&self, diff: &AppDiff) -> Result<(), ApplyError> {
-        let Some(caller) = &self.caller else { return Ok(()) };
-        for caller in [&**caller, caller.with_daemon_environment()] {
-            let reference = Some(caller.reference());
-            if diff.jobs.iter().any(|job| job.environment.as_ref() == reference) {
-                let saved = caller.save().await;
-                saved.map_err(|error| ApplyError::SaveEnvironment { reason: error.to_string() })?;
-            }
-        }
-        Ok(())
-    }
-
     /// Edits the record and the jobs of an existing app, and retries on conflicts.
     async fn update(
         &self,
@@ -348,7 +321,7 @@ impl Jobs {
                     change.put(keys::job(app, &job.spec.name), job)?;
                 }
             }
-            if self.commit(change).await? {
+            if self.commit(change.into()).await? {
                 return Ok(());
             }
         }
@@ -356,11 +329,10 @@ impl Jobs {
     }
 
     /// Commits the transaction. Returns false after a conflict.
-    async fn commit(&self, change: AppTxn) -> Result<bool, StoreError> {
-        if change.puts.is_empty() {
+    async fn commit(&self, txn: Txn) -> Result<bool, StoreError> {
+        if txn.then.is_empty() {
             return Ok(true);
         }
-        let txn = Txn { compares: change.compares, then: change.puts, otherwise: Vec::new() };
         Ok(self.store.txn(txn).await?.succeeded)
     }
 }
@@ -374,6 +346,7 @@ struct AppSnapshot {
 }
 
 /// A transaction that commits only if the app is unchanged since a snapshot.
+#[derive(Default)]
 struct AppTxn {
     compares: Vec<Compare>,
     puts: Vec<Op>,
@@ -401,6 +374,12 @@ impl AppTxn {
     }
 }
 
+impl From<AppTxn> for Txn {
+    fn from(change: AppTxn) -> Self {
+        Self { compares: change.compares, then: change.puts, otherwise: Vec::new() }
+    }
+}
+
 /// Returns the condition that a key was last written at `revision`. Zero means that the key is
 /// absent.
 pub(crate) fn unchanged_condition(key: String, revision: Revision) -> Compare {
@@ -421,7 +400,7 @@ fn refresh_fingerprints(
     }
     if let (Some(recorded), Some(current)) = (record.builds.get_mut(name), files.builds.get(name)) {
         recorded.clone_from(current);
-        job.version = version(&job.spec, Some(current))?;
+        job.version = version(&job.spec, Some(current), job.values_digest.as_deref())?;
     }
     Ok(())
 }

@@ -6,11 +6,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use values::{ValueKind, ValueRow};
+
+mod values;
+
 /// The number of ignored variables that a plan prints by name.
 const MAX_LISTED_VARIABLES: usize = 5;
 
 /// The changes that applying a manifest makes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Plan"))]
 pub struct ApplyPlan {
@@ -36,6 +40,12 @@ pub struct ApplyPlan {
     /// Further notes for the user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The configurations, then the secrets, each sorted by name. Includes unchanged ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub values: Vec<ValueRow>,
+    /// The number of the release that the apply made. Absent from a dry run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<u64>,
 }
 
 /// The change to one object of an app.
@@ -105,7 +115,7 @@ impl ApplyPlan {
     /// Whether the plan changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.changes().next().is_none()
+        self.changes().next().is_none() && !self.values.iter().any(ValueRow::is_changed)
     }
 
     fn changes(&self) -> impl Iterator<Item = &PlanRow> {
@@ -119,12 +129,16 @@ impl ApplyPlan {
     }
 }
 
+/// The alternate form, `{:#}`, includes the diffs of configurations.
 impl fmt::Display for ApplyPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {
             write!(f, "app {}: nothing to change", self.app)?;
         } else {
             write!(f, "app {}:", self.app)?;
+        }
+        for row in &self.values {
+            row.write_lines(f)?;
         }
         for row in self.changes() {
             write!(f, "\n  {row}")?;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use synod_placement::{
-    CallerEnvRef, DataDirectories, Desired, Instance, Job, JobState, ObservedInstance,
+    Bindings, CallerEnvRef, DataDirectories, Desired, Instance, Job, JobState, ObservedInstance,
 };
 use synod_spec::{App, Need, Service};
 use synod_store::Revision;
 
-use super::AppSnapshot;
+use super::{AppSnapshot, JobValues};
 use crate::caller_env::{choose_environment, ignored_variables, refresh_environment};
 use crate::keys::CorruptValueError;
 use crate::mirror::MirroredApp;
@@ -23,8 +23,8 @@ mod events;
 #[derive(Debug)]
 pub(super) struct AppDiff {
     pub(super) plan: ApplyPlan,
-    /// The app's new record, if it changes.
-    pub(super) record: Option<AppRecord>,
+    /// The app's record after the apply.
+    pub(super) record: AppRecord,
     /// The jobs that change.
     pub(super) jobs: Vec<Job>,
     /// The failed instances to retry, each with its current revision.
@@ -34,6 +34,7 @@ pub(super) struct AppDiff {
 impl AppDiff {
     pub(super) fn new(
         apply: &ApplyParams,
+        values: &BTreeMap<String, JobValues>,
         snapshot: &AppSnapshot,
         caller: Option<&dyn CallerEnvironment>,
         node: Option<&str>,
@@ -57,36 +58,41 @@ impl AppDiff {
             return Err(ApplyError::TakenDown { app: apply.app.name.clone() });
         }
         let events = events::rows(&apply.app, old.map(|old| &old.app));
-        let plan = ApplyPlan {
-            app: apply.app.name.clone(),
-            rows: Vec::new(),
-            events,
-            ignored_variables: Vec::new(),
-            restarted_at_ms: BTreeMap::new(),
-            notes: Vec::new(),
+        let plan = ApplyPlan { app: apply.app.name.clone(), events, ..ApplyPlan::default() };
+        let record = AppRecord {
+            app: apply.app.clone(),
+            builds: merge_builds(apply, old),
+            sources: merge_sources(apply, old),
+            orphan_after_ms: apply.orphan_after_ms,
+            generation: old.map_or(0, |old| old.generation),
+            state: AppState::Run,
         };
-        let mut diff = Self { plan, record: None, jobs: Vec::new(), instances: Vec::new() };
-        let builds = merge_builds(apply, old);
-        diff.diff_services(apply, &builds, snapshot, caller, target)?;
+        let mut diff = Self { plan, record, jobs: Vec::new(), instances: Vec::new() };
+        diff.diff_services(apply, values, snapshot, caller, target)?;
         diff.diff_routes(apply, old);
-        diff.diff_record(apply, builds, old);
+        // Write the record even if only jobs change, because concurrent writers detect new jobs by
+        // its revision.
+        if old != Some(&diff.record) || !diff.jobs.is_empty() {
+            diff.record.generation += 1;
+        }
         Ok(diff)
     }
 
     fn diff_services(
         &mut self,
         apply: &ApplyParams,
-        builds: &BTreeMap<String, String>,
+        values: &BTreeMap<String, JobValues>,
         snapshot: &AppSnapshot,
         caller: Option<&dyn CallerEnvironment>,
         target: Option<&CallerEnvRef>,
     ) -> Result<(), CorruptValueError> {
         let existing = &snapshot.state.jobs;
         for (name, spec) in &apply.app.services {
-            let build = builds.get(name).map(String::as_str);
+            let build = self.record.builds.get(name).map(String::as_str);
+            let values = values.get(name).cloned().unwrap_or_default();
             let old = existing.get(name);
             let (mut change, mut job) =
-                diff_service(apply, spec, build, &snapshot.state, caller, target)?;
+                diff_service(apply, spec, build, values, &snapshot.state, caller, target)?;
             if let (None, Some(job), Some(directories)) =
                 (old, &mut job, snapshot.directories.get(name))
             {
@@ -162,28 +168,6 @@ impl AppDiff {
         }
     }
 
-    fn diff_record(
-        &mut self,
-        apply: &ApplyParams,
-        builds: BTreeMap<String, String>,
-        old: Option<&AppRecord>,
-    ) {
-        let mut record = AppRecord {
-            app: apply.app.clone(),
-            builds,
-            sources: merge_sources(apply, old),
-            orphan_after_ms: apply.orphan_after_ms,
-            generation: old.map_or(0, |old| old.generation),
-            state: AppState::Run,
-        };
-        // Write the record even if only jobs change, because concurrent writers detect new jobs by
-        // its revision.
-        if old != Some(&record) || !self.jobs.is_empty() {
-            record.generation += 1;
-            self.record = Some(record);
-        }
-    }
-
     fn push_row(&mut self, target: PlanTarget, name: &str, change: PlanChange) {
         self.plan.rows.push(PlanRow { target, name: name.to_owned(), change });
     }
@@ -211,6 +195,7 @@ fn diff_service(
     apply: &ApplyParams,
     spec: &Service,
     build: Option<&str>,
+    values: JobValues,
     state: &MirroredApp,
     caller: Option<&dyn CallerEnvironment>,
     target: Option<&CallerEnvRef>,
@@ -220,12 +205,14 @@ fn diff_service(
     let mut job = Job {
         app: apply.app.name.clone(),
         spec: spec.clone(),
-        version: version(spec, build)?,
+        version: version(spec, build, values.digest.as_deref())?,
         restart_nonce: old.map_or(0, |old| old.value.restart_nonce),
         manual_restart_nonce: old.map_or(0, |old| old.value.manual_restart_nonce),
         state: JobState::Run,
         environment: target.cloned(),
         directories: DataDirectories::default(),
+        bindings: values.bindings,
+        values_digest: values.digest,
     };
     let Some(old) = old.map(|old| &*old.value) else {
         return Ok((PlanChange::Create, Some(job)));
@@ -256,8 +243,14 @@ fn diff_service(
         return Ok((PlanChange::Unchanged, Some(job)));
     }
     let is_outdated = is_outdated || !env_changes.is_empty();
-    let other_changes: Vec<String> = file.into_iter().chain(env_changes).collect();
+    let mut other_changes: Vec<String> = file.into_iter().chain(env_changes).collect();
     let mut fields = changed_fields(&old.spec, spec);
+    let rebound = changed_bindings(&old.bindings, &job.bindings);
+    if old.values_digest != job.values_digest {
+        other_changes.extend(rebound);
+    } else if !version_changed && !is_outdated {
+        fields.extend(rebound);
+    }
     let change = match old.state {
         JobState::Remove => PlanChange::Create,
         JobState::Run if fields.is_empty() => {
@@ -279,6 +272,21 @@ fn diff_service(
         }
     };
     Ok((change, Some(job)))
+}
+
+/// Names the configurations and secrets that the job keeps using, but in another version.
+fn changed_bindings(old: &Bindings, new: &Bindings) -> Vec<String> {
+    fn changed<T: PartialEq>(
+        kind: &str,
+        old: &BTreeMap<String, T>,
+        new: &BTreeMap<String, T>,
+    ) -> Vec<String> {
+        let changed =
+            new.iter().filter(|(name, new)| old.get(*name).is_some_and(|old| old != *new));
+        changed.map(|(name, _)| format!("{kind} {name}")).collect()
+    }
+    [changed("config", &old.configs, &new.configs), changed("secret", &old.secrets, &new.secrets)]
+        .concat()
 }
 
 /// Describes the source files of a service that have changed since the last apply.
@@ -309,7 +317,10 @@ fn dependency_with_new_address<'a>(
 
 /// Returns the failed instances of a service with their backoff reset, so that they start
 /// immediately.
-fn reset_failed_instances(state: &MirroredApp, service: &str) -> Vec<(Instance, Revision)> {
+pub(super) fn reset_failed_instances(
+    state: &MirroredApp,
+    service: &str,
+) -> Vec<(Instance, Revision)> {
     let is_failing = |observed: &ObservedInstance<'_>| {
         let ObservedInstance { instance, .. } = observed;
         let has_failed = instance.failures > 0 || instance.not_before_ms > 0;

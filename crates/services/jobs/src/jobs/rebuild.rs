@@ -75,7 +75,7 @@ impl Jobs {
         change.put(keys::job(app, service), &job)?;
         change.compares.extend(compares);
         change.puts.extend(ops);
-        Ok(self.commit(change).await?)
+        Ok(self.commit(change.into()).await?)
     }
 
     /// Aborts a service's rebuild and records `reason`. Returns false if none is in progress.
