@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use synod_agent::SuppliedEnvironment;
+use synod_document::ConfigContent;
 use synod_jobs::{ApplyParams, Sources};
+use synod_secrets::SecretValue;
 use synod_spec::App;
 
 /// A manifest to plan or apply.
@@ -45,6 +47,16 @@ pub struct ApplyBody {
     /// Keeps stopped services stopped, and an app that was taken down stays down.
     #[serde(default)]
     pub on_save: bool,
+    /// The content of each configuration with `file` or `value`. An absent one keeps its version.
+    #[serde(default)]
+    pub configs: BTreeMap<String, ConfigContent>,
+    /// The value of each secret with `env` or `file`. An absent one keeps its version.
+    #[serde(default)]
+    pub secrets: BTreeMap<String, SecretValue>,
+    /// The author to record in the release and in new versions.
+    pub author: Option<String>,
+    /// The reason for the change.
+    pub message: Option<String>,
 }
 
 /// The client's form of [`ApplyBody`]. It omits unused fields, because older daemons reject unknown ones.
@@ -56,6 +68,14 @@ pub struct ApplyRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "surroundings")]
     pub caller_env: Option<SuppliedEnvironment>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub configs: BTreeMap<String, ConfigContent>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, SecretValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 /// URLs by service and port.

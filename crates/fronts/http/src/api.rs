@@ -6,6 +6,7 @@ use axum::Router;
 use synod_agent::{EnvironmentStore, SuppliedEnvironment, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_app::{AppApi, WAITS_MAX};
+use synod_deploy::Deployer;
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
@@ -30,6 +31,7 @@ pub struct AdminDependencies {
     /// The store, for access to the apps' own data.
     pub store: Arc<dyn Store>,
     pub jobs: Jobs,
+    pub deployer: Deployer,
     pub subscriptions: Subscriptions,
     pub sagas: Sagas,
     pub registry: Registry,
@@ -158,6 +160,10 @@ impl AdminApi {
 
     pub(crate) fn jobs(&self) -> &Jobs {
         &self.state.deps.jobs
+    }
+
+    pub(crate) fn deployer(&self) -> &Deployer {
+        &self.state.deps.deployer
     }
 
     pub(crate) fn subscriptions(&self) -> &Subscriptions {

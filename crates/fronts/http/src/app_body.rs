@@ -2,19 +2,36 @@
 
 use synod_agent::{EnvReference, SuppliedEnvironment, references};
 use synod_api::ApplyBody;
+use synod_controller::ChangeNote;
+use synod_deploy::DeployRequest;
 use synod_jobs::ApplyParams;
 use synod_jobs::format::NEWEST_FORMAT;
 use synod_rest::{Problem, ProblemKind, is_valid_name};
 use synod_spec::App;
+use synod_sys::clock::now_ms;
+
+mod values;
 
 /// Validates `body` and splits it into the app and the caller's environment. Without the latter,
 /// variable references are checked against `daemon_env`.
 pub(crate) fn validate(
     body: ApplyBody,
     daemon_env: &SuppliedEnvironment,
-) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
-    let ApplyBody { format, app, builds, sources, orphan_after_ms, caller_env, force, on_save } =
-        body;
+) -> Result<(DeployRequest, Option<SuppliedEnvironment>), Problem> {
+    let ApplyBody {
+        format,
+        app,
+        builds,
+        sources,
+        orphan_after_ms,
+        mut caller_env,
+        force,
+        on_save,
+        configs,
+        secrets,
+        author,
+        message,
+    } = body;
     if let Some(format) = format.filter(|format| *format > NEWEST_FORMAT) {
         let detail = format!(
             "the manifest needs a newer daemon (it has format {format}, and this daemon supports \
@@ -22,11 +39,27 @@ pub(crate) fn validate(
         );
         return Err(Problem::new(ProblemKind::Unsupported, detail));
     }
-    check(&app).map_err(|detail| Problem::new(ProblemKind::InvalidBody, detail))?;
-    check_environment(&app, caller_env.as_ref().unwrap_or(daemon_env))
+    if let Some(environment) = &mut caller_env {
+        remove_secret_sources(&app, environment);
+    }
+    let params = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
+    let note = ChangeNote::new(author, message, now_ms());
+    let request = DeployRequest { params, configs, secrets, note, rollback_to: None };
+    let app = &request.params.app;
+    check(app)
+        .and_then(|()| values::check(&request))
+        .and_then(|()| check_environment(app, caller_env.as_ref().unwrap_or(daemon_env)))
         .map_err(|detail| Problem::new(ProblemKind::InvalidBody, detail))?;
-    let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
-    Ok((apply, caller_env))
+    Ok((request, caller_env))
+}
+
+/// Removes the variables that secrets are read from. The environment is saved unencrypted, and all
+/// services inherit it.
+fn remove_secret_sources(app: &App, environment: &mut SuppliedEnvironment) {
+    for name in app.secret_variables() {
+        environment.environment.remove(name);
+        environment.dotenv.remove(name);
+    }
 }
 
 fn check(app: &App) -> Result<(), String> {
@@ -71,6 +104,14 @@ fn check(app: &App) -> Result<(), String> {
 /// Checks that the caller sent every variable and env file that the manifest refers to.
 fn check_environment(app: &App, environment: &SuppliedEnvironment) -> Result<(), String> {
     for (name, service) in &app.services {
+        let is_secret =
+            |used: &EnvReference<'_>| app.secret_variables().any(|name| name == used.name);
+        if let Some(EnvReference { name: variable, .. }) = references(service).find(is_secret) {
+            return Err(format!(
+                "service {name} refers to ${{env.{variable}}}, which is the source of a secret; \
+                 refer to the secret instead"
+            ));
+        }
         let unset = references(service).find(|reference| environment.value(*reference).is_none());
         if let Some(EnvReference { name: variable, .. }) = unset {
             return Err(format!(

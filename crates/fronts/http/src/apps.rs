@@ -6,9 +6,10 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use synod_agent::{SuppliedEnvironment, check_users, service_environment, service_urls};
+use synod_agent::{check_users, service_environment, service_urls};
 use synod_api::{AffectedServices, AppliedManifest, ApplyBody, RestartBody, ServiceUrls};
-use synod_jobs::{AppFingerprints, AppOverview, AppStatus, ApplyParams, ApplyPlan, StatusWatch};
+use synod_deploy::DeployRequest;
+use synod_jobs::{AppFingerprints, AppOverview, AppStatus, ApplyPlan, Jobs, StatusWatch};
 use synod_rest::{
     AppName, Json, JsonBody, LineSource, Problem, ProblemKind, ServiceName, ndjson_response,
 };
@@ -24,27 +25,37 @@ fn accepted(services: Vec<String>) -> AcceptedResponse {
     (StatusCode::ACCEPTED, Json(AffectedServices { services }))
 }
 
-/// Validates the request and checks that this machine can run the app.
-async fn validate_apply(
-    api: &AdminApi,
-    body: ApplyBody,
-) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
-    let (apply, caller_env) = app_body::validate(body, api.environments().daemon_environment())?;
-    let checked = check_users(&apply.app)
-        .await
-        .and_then(|()| api.subscriptions().check_store_support(&apply.app));
-    checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))?;
-    Ok((apply, caller_env))
+/// Validates the body. Also returns a `Jobs` handle with the caller's environment.
+fn parse_apply(api: &AdminApi, body: ApplyBody) -> Result<(DeployRequest, Jobs), Problem> {
+    let (request, caller_env) = app_body::validate(body, api.environments().daemon_environment())?;
+    Ok((request, api.jobs_for(caller_env)?))
+}
+
+/// Checks that this machine and its store can run the app.
+async fn check_support(api: &AdminApi, app: &App) -> Result<(), Problem> {
+    let checked =
+        check_users(app).await.and_then(|()| api.subscriptions().check_store_support(app));
+    checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))
 }
 
 pub(crate) async fn plan(
     State(api): State<AdminApi>,
     JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
-    let (apply, caller_env) = validate_apply(&api, body).await?;
-    let mut plan = api.jobs_for(caller_env)?.plan(&apply).await?;
-    plan.notes = notes(&api, &apply.app).await;
-    Ok(Json(plan))
+    let (request, jobs) = parse_apply(&api, body)?;
+    Ok(Json(plan_deploy(&api, request, &jobs).await?))
+}
+
+/// Returns the changes that [`deploy`] would make.
+pub(crate) async fn plan_deploy(
+    api: &AdminApi,
+    request: DeployRequest,
+    jobs: &Jobs,
+) -> Result<ApplyPlan, Problem> {
+    check_support(api, &request.params.app).await?;
+    let mut plan = api.deployer().plan(jobs, &request).await?;
+    plan.notes.extend(notes(api, &request.params.app).await);
+    Ok(plan)
 }
 
 async fn notes(api: &AdminApi, app: &App) -> Vec<String> {
@@ -55,7 +66,18 @@ pub(crate) async fn apply(
     State(api): State<AdminApi>,
     JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
-    let (apply, caller_env) = validate_apply(&api, body).await?;
+    let (request, jobs) = parse_apply(&api, body)?;
+    Ok(Json(deploy(&api, request, &jobs).await?))
+}
+
+/// Applies a validated request, and activates the app's subscriptions and saga triggers.
+pub(crate) async fn deploy(
+    api: &AdminApi,
+    request: DeployRequest,
+    jobs: &Jobs,
+) -> Result<ApplyPlan, Problem> {
+    let apply = &request.params;
+    check_support(api, &apply.app).await?;
     let is_exiting = api.is_exiting().read().await;
     if *is_exiting {
         // Respond only once a new daemon can be started, so that the client's retry works.
@@ -74,15 +96,16 @@ pub(crate) async fn apply(
             tracing::warn!(app = name, %error, "cannot store the current saga triggers");
         }
     }
-    let notes = notes(&api, &apply.app).await;
-    let plan = ApplyPlan { notes, ..api.jobs_for(caller_env)?.apply(&apply).await? };
+    let notes = notes(api, &apply.app).await;
+    let mut plan = api.deployer().apply(jobs, &request).await?;
+    plan.notes.extend(notes);
     // Start new subscriptions before responding, so that they receive every event published
     // afterwards.
     api.subscriptions().activate(&apply.app).await?;
     if has_keyspace || apply.app.sagas.values().any(|saga| saga.on.is_some()) {
         api.sagas().sync_triggers(name, api.keyspaces().get_or_create(name).await?).await?;
     }
-    Ok(Json(plan))
+    Ok(plan)
 }
 
 pub(crate) async fn list(State(api): State<AdminApi>) -> Result<Json<Vec<AppOverview>>, Problem> {

@@ -1,6 +1,7 @@
 //! Errors as RFC 9457 problem documents.
 
 mod convert;
+mod deploy;
 
 use std::collections::BTreeMap;
 
@@ -32,6 +33,8 @@ pub enum ProblemKind {
     BodyTooLarge,
     Busy,
     ConcurrentChange,
+    ConfigConflict,
+    ConfigNotFound,
     DeadLetterNotFound,
     DaemonStopped,
     EndpointNotFound,
@@ -61,6 +64,7 @@ pub enum ProblemKind {
     ConditionTooOld,
     SagaNotFound,
     SagaConflict,
+    SecretInUse,
     ServiceNotFound,
     StoreDenied,
     StoreFull,
@@ -112,6 +116,12 @@ impl ProblemKind {
                 "The request conflicts with a concurrent change",
                 None,
             ),
+            Self::ConfigConflict => {
+                (S::CONFLICT, "config-conflict", "The configuration is at another version", None)
+            }
+            Self::ConfigNotFound => {
+                (S::NOT_FOUND, "config-not-found", "There is no such configuration", None)
+            }
             Self::DeadLetterNotFound => {
                 (S::NOT_FOUND, "dead-letter-not-found", "There is no such dead letter", None)
             }
@@ -195,6 +205,7 @@ impl ProblemKind {
             Self::SagaConflict => {
                 (S::CONFLICT, "saga-refuses", "The saga's state does not allow this action", None)
             }
+            Self::SecretInUse => (S::CONFLICT, "secret-in-use", "A service uses the secret", None),
             Self::ServiceNotFound => {
                 (S::NOT_FOUND, "service-not-found", "There is no such service", None)
             }

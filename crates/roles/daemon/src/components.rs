@@ -11,7 +11,9 @@ use synod_agent::{
 };
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_console::Console;
+use synod_controller::ControlKeyspace;
 use synod_datadir::{DataDir, pending_down};
+use synod_deploy::Deployer;
 use synod_http::{AdminApi, ClusterApi};
 use synod_jobs::{ControlLoop, ControlLoopOptions, Jobs};
 use synod_logs::LogReader;
@@ -20,6 +22,7 @@ use synod_otlp::platform::record_requests;
 use synod_proxy::{DataPlaneView, FailedConnection, OnFailedConnection, TrafficTotals};
 use synod_registry::{AddressStore, Registry};
 use synod_rest::AdminToken;
+use synod_secrets::SecretStore;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD};
 use synod_sys::clock::now_ms;
@@ -107,6 +110,8 @@ impl DaemonComponents {
         let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
         tasks.spawn(TaskKind::long_running("jobs-loop").graceful(), run);
 
+        let keyspace = ControlKeyspace::new(Arc::clone(store));
+        let deployer = Deployer::new(keyspace.clone(), SecretStore::new(keyspace, data_dir.path()));
         let app_server = AppServer::listen(data_dir, data_plane.view())?;
         let view = data_plane.view();
         let mut agent_options = AgentOptions::new(
@@ -176,6 +181,7 @@ impl DaemonComponents {
             store: Arc::clone(store),
             cluster: ClusterApi::new(Arc::clone(&store_handle.cluster), version),
             jobs: Jobs::new(Arc::clone(store)),
+            deployer,
             subscriptions,
             sagas,
             registry: Registry::new(Arc::clone(store)),

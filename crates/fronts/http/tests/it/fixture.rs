@@ -14,6 +14,8 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use synod_agent::{EnvironmentStore, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
+use synod_controller::ControlKeyspace;
+use synod_deploy::Deployer;
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_http::{AdminApi, AdminDependencies, ClusterApi};
 use synod_jobs::Jobs;
@@ -24,6 +26,7 @@ use synod_proxy::{RouteStats, TrafficTotals};
 use synod_registry::{AddressStore, Registry};
 use synod_rest::AdminToken;
 use synod_sagas::Sagas;
+use synod_secrets::SecretStore;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{DeleteRange, KeyRange, Op, SYNOD, Store, Txn};
 use synod_task::{AbortedTasks, Tasks};
@@ -69,7 +72,9 @@ impl ApiFixture {
         let member = Member::open(options).expect("an empty directory");
         let telemetry = Telemetry::open(&dir.path().join("telemetry"), Default::default());
         let telemetry = telemetry.expect("an empty directory");
+        let control = ControlKeyspace::new(shared_store.clone());
         let deps = AdminDependencies {
+            deployer: Deployer::new(control.clone(), SecretStore::new(control, dir.path())),
             store: shared_store.clone(),
             cluster: ClusterApi::new(Arc::new(member.cluster()), "1.2.3")
                 .with_client_keyspace(Arc::new(member.store()), SYNOD),
