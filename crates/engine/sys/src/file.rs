@@ -74,6 +74,17 @@ pub fn has_free_space(path: &Path, len: u64) -> bool {
     disk_space(path).is_none_or(|space| space.free >= len)
 }
 
+/// Returns whether `directory` is on a tmpfs, and this process can create files in it.
+#[must_use]
+pub fn is_writable_tmpfs(directory: &Path) -> bool {
+    use rustix::fs::{Access, FsWord, access, statfs};
+
+    const TMPFS: FsWord = 0x0102_1994;
+
+    statfs(directory).is_ok_and(|stats| stats.f_type == TMPFS)
+        && access(directory, Access::WRITE_OK | Access::EXEC_OK).is_ok()
+}
+
 /// The capacity of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileSystemSpace {
