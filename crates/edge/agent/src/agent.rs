@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use synod_jobs::{Assignment, AssignmentChange, AssignmentWatch, StatusWriter};
 use synod_logs::SegmentLimits;
-use synod_placement::{Desired, InstanceStatus, Node, Phase};
+use synod_placement::{Bindings, Desired, InstanceStatus, Node, Phase};
 use synod_registry::{AddressStore, NODE_LEASE_TTL, NodeLease, Registry};
 use synod_shim::{InstanceDirectory, ShimLauncher};
 use synod_store::{BoxFuture, Error as StoreError, Store};
@@ -37,6 +37,7 @@ use crate::current_process::current_executable;
 use crate::last_start;
 use crate::probe::ProbeRegistry;
 use crate::token::TokenRegistry;
+use crate::values::{NoValues, ValueSource};
 use context::AgentContext;
 pub use gateway_progress::GatewayProgress;
 use instance::{DesiredMode, InstanceTask};
@@ -66,6 +67,7 @@ type InstanceKey = (String, String);
 struct InstanceTaskHandle {
     created_ms: u64,
     desired: watch::Sender<DesiredMode>,
+    bindings: watch::Sender<Option<Bindings>>,
 }
 
 /// The configuration of an [`Agent`].
@@ -91,6 +93,8 @@ pub struct AgentOptions {
     pub shim: Vec<OsString>,
     /// The saved environments that instances inherit.
     pub environments: EnvironmentStore,
+    /// The contents of configurations and secrets.
+    pub values: Arc<dyn ValueSource>,
     /// The log size limits per slot.
     pub log_limits: SegmentLimits,
     /// The time by which the node's keys outlive the agent.
@@ -117,6 +121,7 @@ impl AgentOptions {
             probes: ProbeRegistry::default(),
             gateway_port: None,
             tokens: None,
+            values: Arc::new(NoValues),
             tasks,
             shim: vec![current_executable().into(), "shim".into()],
             log_limits: SegmentLimits::default(),
@@ -193,6 +198,7 @@ impl Agent {
                 gateway: options.gateway,
                 probes: options.probes,
                 environments: options.environments,
+                values: options.values,
                 log_limits: options.log_limits,
                 tokens: options.tokens,
                 ports: Arc::new(PortAllocator::new(options.gateway_port)),
@@ -334,6 +340,10 @@ impl Agent {
         let assignment = self.assignments.get(key);
         let created_ms = assignment.map(|assignment| assignment.instance.created_ms);
         if let Some(task) = self.running.get(key) {
+            let wanted = self.wanted_bindings(key, task.created_ms);
+            if *task.bindings.borrow() != wanted {
+                task.bindings.send_replace(wanted);
+            }
             // Follow the assignment only if it is for this very instance. Otherwise stop the
             // instance.
             let is_same_instance = created_ms == Some(task.created_ms);
@@ -374,6 +384,14 @@ impl Agent {
         self.spawn(key.clone(), async move { task.run_without_record(Some(assignment)).await });
     }
 
+    /// Returns the job's bindings if the instance is current. Those of another version of the job
+    /// may not suit its program.
+    fn wanted_bindings(&self, key: &InstanceKey, created_ms: u64) -> Option<Bindings> {
+        let assignment = self.assignments.get(key)?;
+        let is_current = assignment.instance.created_ms == created_ms && assignment.is_current();
+        is_current.then(|| assignment.job.bindings.clone())
+    }
+
     fn create_task(
         &mut self,
         key: &InstanceKey,
@@ -382,9 +400,10 @@ impl Agent {
         last_status: Option<InstanceStatus>,
     ) -> InstanceTask {
         let (desired, receiver) = watch::channel(desired);
-        self.running.insert(key.clone(), InstanceTaskHandle { created_ms, desired });
+        let (bindings, wanted) = watch::channel(self.wanted_bindings(key, created_ms));
+        self.running.insert(key.clone(), InstanceTaskHandle { created_ms, desired, bindings });
         let (app, id) = key;
-        InstanceTask::new(self.context.clone(), app, id, receiver, last_status)
+        InstanceTask::new(self.context.clone(), app, id, receiver, wanted, last_status)
     }
 
     fn spawn(&self, key: InstanceKey, task: impl Future<Output = ()> + Send + 'static) {

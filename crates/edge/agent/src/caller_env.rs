@@ -21,7 +21,7 @@ pub use supplied_environment::{EnvReference, SuppliedEnvironment, references};
 /// Returns the full environment of an instance that is running on this node or has just exited.
 ///
 /// Omits the variable that marks the instance's processes, so that a command started with this
-/// environment outlives the instance.
+/// environment outlives the instance. Secrets are placeholders.
 ///
 /// # Errors
 /// Fails if the instance's record cannot be read.

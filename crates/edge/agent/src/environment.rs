@@ -172,6 +172,8 @@ impl EnvironmentBuilder<'_> {
         for segment in &template.segments {
             match segment {
                 TemplateSegment::AppName => text.push_str(&self.app.name),
+                // `ResolvedValues::substitute` has replaced these.
+                TemplateSegment::Config { .. } | TemplateSegment::Secret { .. } => {}
                 TemplateSegment::Env { name, default } => {
                     let set = self.inherited.get(name).filter(|value| !value.is_empty());
                     text.push_str(set.or(default.as_ref()).map_or("", String::as_str));
@@ -293,6 +295,8 @@ mod tests {
             env_files: Vec::new(),
             user: None,
             watch: Vec::new(),
+            files: BTreeMap::new(),
+            reload: synod_spec::Reload::Roll,
         }
     }
 
@@ -320,6 +324,8 @@ mod tests {
             sagas: BTreeMap::new(),
             schedules: BTreeMap::new(),
             retention: synod_spec::Retention::default(),
+            configs: BTreeMap::new(),
+            secrets: BTreeMap::new(),
         }
     }
 

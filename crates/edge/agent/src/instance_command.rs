@@ -11,6 +11,7 @@ use synod_sys::spawn::configure_child;
 use crate::assignment_record::AssignmentRecord;
 use crate::caller_env::instance_environment;
 use crate::run_as::ServiceUser;
+use crate::values::load_secrets;
 
 /// Returns a command with the working directory, environment and user of an instance that is
 /// running on this node or has just exited. The caller sets up stdio and the process group.
@@ -19,20 +20,21 @@ use crate::run_as::ServiceUser;
 ///
 /// # Errors
 /// Fails with `NotFound` if the instance does not exist. Also fails if its records cannot be read
-/// or its user no longer exists.
+/// or its user no longer exists, and with [`ValuesRemovedError`](crate::ValuesRemovedError).
 pub fn instance_command(
     data_dir: &Path,
     app: &str,
     instance: &str,
     program: impl AsRef<OsStr>,
 ) -> io::Result<Command> {
-    let record: Option<AssignmentRecord> =
-        InstanceDirectory::new(data_dir, app, instance).assignment()?;
+    let directory = InstanceDirectory::new(data_dir, app, instance);
+    let record: Option<AssignmentRecord> = directory.assignment()?;
     let environment = instance_environment(data_dir, app, instance)?;
-    let (Some(record), Some(environment)) = (record, environment) else {
+    let (Some(record), Some(mut environment)) = (record, environment) else {
         let text = format!("instance {instance} is not running on this node");
         return Err(io::Error::new(io::ErrorKind::NotFound, text));
     };
+    load_secrets(&directory, &record.service)?.fill(&mut environment);
     let run_as = record.service.user.as_deref().map(ServiceUser::find_blocking).transpose();
     let run_as = run_as.map_err(io::Error::other)?;
     let credentials = run_as.as_ref().and_then(ServiceUser::credentials).cloned();

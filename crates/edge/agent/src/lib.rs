@@ -9,6 +9,7 @@
 //!   instance's log and records its exit.
 //! - [`SystemProcess`] runs a program that the daemon itself needs, also under a shim.
 //! - [`instance_command()`] runs other programs in an instance's environment.
+//! - [`ValueSource`] provides the configurations and secrets that instances get.
 //! - [`offline`] stops instances without a daemon.
 
 mod agent;
@@ -27,11 +28,13 @@ mod probe;
 mod process_set;
 #[cfg(test)]
 mod released;
+mod reload;
 mod run_as;
 mod start_check;
 mod system_process;
 mod token;
 mod usage;
+mod values;
 
 pub use agent::{Agent, AgentOptions, Error, GatewayProgress};
 pub use applied_files::latest_change_ms;
@@ -41,10 +44,11 @@ pub use caller_env::{
 };
 pub use environment::{service_environment, service_urls, variable_name};
 pub use instance_command::instance_command;
-pub use last_start::{last_instance_command, remove_start_records};
+pub use last_start::{last_instance_command, remove_start_records, restore_values};
 pub use lost::report_lost_instances;
 pub use probe::ProbeRegistry;
 pub use run_as::check_users;
 pub use system_process::SystemProcess;
 pub use token::{TokenOwner, TokenRegistry};
 pub use usage::{InstanceUsage, UsageReader};
+pub use values::{ValueSource, ValuesRemovedError};

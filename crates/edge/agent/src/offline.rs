@@ -15,7 +15,9 @@ use synod_shim::{BlockingLink, InstanceDirectory};
 use synod_sys::process::Process;
 
 use crate::assignment_record::AssignmentRecord;
+use crate::last_start::remove_restored_values;
 use crate::process_set::ProcessSet;
+use crate::values::remove_values;
 
 pub use running::{RunningInstance, running};
 
@@ -98,6 +100,7 @@ pub fn stop_all(
             Err(error) => last_error = Some(error),
         }
     }
+    remove_restored_values(data_dir, app);
     last_error.map_or(Ok(stopped), Err)
 }
 
@@ -126,6 +129,7 @@ fn wait_and_kill(
             .find(|status| status.exit.is_some());
         wait_for_shim(directory);
     }
+    remove_values(directory);
     processes.map_or(Ok(()), |processes| processes.kill_all(directory))
 }
 

@@ -77,6 +77,8 @@ pub(crate) enum InstanceStartError {
     UserUnknown(String),
     #[error("failed to look up user {name}: {source}")]
     UserLookupFailed { name: String, source: io::Error },
+    #[error(transparent)]
+    Values(io::Error),
 }
 
 impl InstanceStartError {

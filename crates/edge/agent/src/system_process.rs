@@ -196,6 +196,7 @@ impl SystemProcess {
             // Inherit the daemon's raised limit.
             open_files: None,
             umask: None,
+            value_directory: None,
             main_process_only: self.main_process_only,
         }
     }

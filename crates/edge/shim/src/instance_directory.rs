@@ -4,8 +4,9 @@
 //! | file | written by | contents |
 //! |---|---|---|
 //! | `assignment.json` | agent | the data needed to adopt the instance or clean up after it |
-//! | `environment.json` | agent | the instance's full environment |
+//! | `environment.json` | agent | the instance's full environment, with placeholders for secrets |
 //! | `references.json` | agent | the values of the service's `${env.NAME}`, if any, for masking probe output |
+//! | `values.json` | agent | the versions of its configurations and secrets, if any, and their directory |
 //! | `start.json` | shim | the processes of the shim and the instance |
 //! | `exit.json` | shim | the instance's exit; synced, so that it survives without a daemon |
 //! | `shim.sock` | shim | the control socket |
@@ -131,6 +132,14 @@ impl InstanceDirectory {
 
     pub fn references(&self) -> io::Result<Option<BTreeMap<String, String>>> {
         self.read("references.json")
+    }
+
+    pub fn write_values<T: Serialize>(&self, record: &T) -> io::Result<()> {
+        self.write("values.json", record, Durability::Volatile)
+    }
+
+    pub fn values<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {
+        self.read("values.json")
     }
 
     /// Does not sync, because the processes do not survive a power cut either.

@@ -27,6 +27,7 @@ mod launcher;
 mod link;
 mod outputs;
 pub mod protocol;
+mod reload_signal;
 mod spec;
 mod stop_signal;
 mod supervisor;
@@ -42,6 +43,7 @@ pub use blocking_link::BlockingLink;
 pub use instance_directory::{ExitRecord, InstanceDirectory, ProcessRecord, StartRecord};
 pub use launcher::{MARK_VARIABLE, ShimLauncher};
 pub use link::{Adoption, ShimLink};
+pub use reload_signal::send_reload_signal;
 pub use spec::{CredentialsRecord, ShimSpec};
 use supervisor::ShimSupervisor;
 

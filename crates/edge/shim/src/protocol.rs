@@ -33,6 +33,11 @@ pub enum ShimRequest {
         protocol: u32,
         role: ClientRole,
     },
+    /// Adds a line to the instance's log. Sent only for services with configurations or secrets,
+    /// whose shims all support it, so it needs no new protocol version.
+    Notice {
+        text: String,
+    },
     /// Sends the instance's process group a signal.
     Signal {
         signal: i32,
@@ -126,6 +131,7 @@ mod tests {
                 ShimRequest::Hello { protocol: 1, role: ClientRole::Daemon },
                 r#"{"type":"hello","protocol":1,"role":"daemon"}"#,
             ),
+            (ShimRequest::Notice { text: "x".into() }, r#"{"type":"notice","text":"x"}"#),
             (ShimRequest::Signal { signal: 1 }, r#"{"type":"signal","signal":1}"#),
             (ShimRequest::Status, r#"{"type":"status"}"#),
             (

@@ -52,6 +52,9 @@ pub struct ShimSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "is_alone")]
     pub main_process_only: bool,
+    /// The directory with the instance's files and secrets, to remove when it ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_directory: Option<PathBuf>,
 }
 
 /// The serialized form of [`UserCredentials`].

@@ -71,11 +71,12 @@ pub(crate) fn signal_targets(
 pub(crate) fn forwards_signal(pid: u32, signal: Signal) -> bool {
     // A terminal sends these signals to the whole group, so programs do not forward them.
     let is_terminal_signal = [Signal::INT, Signal::QUIT].contains(&signal);
-    let is_shell = || {
-        let names = [process::program(pid), process::name(pid)];
-        names.iter().flatten().any(|name| SHELLS.contains(&name.as_str()))
-    };
-    !is_terminal_signal && process::has_handler(pid, signal) && !is_shell()
+    !is_terminal_signal && process::has_handler(pid, signal) && !is_shell(pid)
+}
+
+pub(crate) fn is_shell(pid: u32) -> bool {
+    let names = [process::program(pid), process::name(pid)];
+    names.iter().flatten().any(|name| SHELLS.contains(&name.as_str()))
 }
 
 #[cfg(test)]

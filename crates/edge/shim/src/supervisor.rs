@@ -315,6 +315,11 @@ impl ShimSupervisor {
                     (self.write_exit_at, self.acknowledged) = (None, true);
                 }
             }
+            ShimRequest::Notice { text } => {
+                if !self.finished {
+                    self.log.notice(now_us(), &text);
+                }
+            }
             ShimRequest::Signal { signal } => {
                 if let (Some(main), Some(signal)) = (self.main, Signal::new(signal)) {
                     let _ = process::signal_group(main.pid, signal);
@@ -580,6 +585,10 @@ impl ShimSupervisor {
         self.log.finish(now_us());
         if let Some(cgroup) = &self.cgroup {
             let _ = cgroup.remove_within(CGROUP_REMOVE_TIMEOUT);
+        }
+        if let Some(directory) = &self.spec.value_directory {
+            // The agent tries again, and logs a failure.
+            let _ = fs::remove_dir_all(directory);
         }
         (self.kill_at, self.signal_at) = (None, None);
         // Release the lock first, because the daemon may start the next instance at once.

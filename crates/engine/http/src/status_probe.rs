@@ -1,4 +1,4 @@
-//! A `GET` request whose result is the first status line.
+//! A request whose result is the first status line.
 //!
 //! This does not use hyper, which waits for the whole head, rejects malformed headers and skips 1xx
 //! responses. A health endpoint may be a script that prints nothing but a status line.
@@ -32,14 +32,15 @@ pub enum ProbeError {
 }
 
 impl StatusProbe {
-    /// Sends `GET path` and reads the status line. The path and the headers are sent unescaped.
+    /// Sends a request without a body, and reads the status line. Nothing is escaped.
     #[must_use]
-    pub fn get(
+    pub fn send(
         mut stream: TcpStream,
+        method: &str,
         path: &str,
         headers: &[(&str, &str)],
     ) -> BoxFuture<'static, Result<Self, ProbeError>> {
-        let mut request = format!("GET {path} HTTP/1.1\r\n");
+        let mut request = format!("{method} {path} HTTP/1.1\r\n");
         for &(name, value) in headers {
             request.extend([name, ": ", value, "\r\n"]);
         }

@@ -16,6 +16,7 @@ use crate::caller_env::EnvironmentStore;
 use crate::environment::AddressBook;
 use crate::probe::ProbeRegistry;
 use crate::token::TokenRegistry;
+use crate::values::ValueSource;
 
 /// The delay before a failed store write is retried.
 pub(crate) const STORE_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -32,6 +33,7 @@ pub(crate) struct AgentContext {
     pub(crate) gateway: GatewayProgress,
     pub(crate) probes: ProbeRegistry,
     pub(crate) environments: EnvironmentStore,
+    pub(crate) values: Arc<dyn ValueSource>,
     pub(crate) log_limits: SegmentLimits,
     pub(crate) tokens: Option<TokenRegistry>,
     pub(crate) ports: Arc<PortAllocator>,

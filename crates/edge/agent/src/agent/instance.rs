@@ -3,6 +3,7 @@
 mod adopt;
 mod data;
 mod launch;
+mod values;
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use synod_jobs::Assignment;
 use synod_logs::LogReader;
-use synod_placement::{Exit, ExitCause, InstanceStatus, Phase};
+use synod_placement::{Bindings, Exit, ExitCause, InstanceStatus, Phase};
 use synod_shim::protocol::{ShimStatus, StopReason};
 use synod_shim::{Adoption, ExitRecord, InstanceDirectory, ShimLink};
 use synod_sys::clock::now_ms;
@@ -29,7 +30,9 @@ use crate::assignment_record::AssignmentRecord;
 use crate::one_line::one_line;
 use crate::probe::{HealthState, PreviousHealth, ProbeTarget, Prober};
 use crate::process_set::ProcessSet;
+use crate::reload::ReloadStatus;
 use crate::token::{InstanceToken, TokenOwner};
+use crate::values::remove_values;
 
 /// The status reason when the main process has exited and others remain.
 const ORPHANS_REASON: &str = "its main process has exited; stopping its background processes";
@@ -89,6 +92,11 @@ pub(crate) struct InstanceTask {
     ports: Option<PortReservation>,
     /// Keeps the instance's API token valid from before its start until it exits.
     token: Option<InstanceToken>,
+    /// The job's bindings, while the instance is current.
+    wanted_bindings: watch::Receiver<Option<Bindings>>,
+    /// Whether the instance has ever been ready, on standby or not.
+    was_ready: watch::Sender<bool>,
+    reload_status: watch::Sender<ReloadStatus>,
 }
 
 /// The reason `monitor` returned.
@@ -112,6 +120,7 @@ impl InstanceTask {
         app: &str,
         id: &str,
         desired: watch::Receiver<DesiredMode>,
+        wanted_bindings: watch::Receiver<Option<Bindings>>,
         previous: Option<InstanceStatus>,
     ) -> Self {
         let initial = InstanceStatus {
@@ -126,6 +135,8 @@ impl InstanceTask {
             started_ms: None,
             ready_ms: None,
             exit: None,
+            bindings: Bindings::default(),
+            reload_error: None,
         };
         Self {
             directory: InstanceDirectory::new(&context.data_dir, app, id),
@@ -138,6 +149,9 @@ impl InstanceTask {
             log_error: None,
             ports: None,
             token: None,
+            wanted_bindings,
+            was_ready: watch::Sender::default(),
+            reload_status: watch::Sender::default(),
         }
     }
 
@@ -186,8 +200,10 @@ impl InstanceTask {
             data_dir: self.context.data_dir.clone(),
             mark: record.processes.mark.clone(),
             close_stdin: record.service.close_stdin,
+            has_secrets: !record.service.secret_names().is_empty(),
         };
         let service = &record.service;
+        let reloader = self.reloader(service, target.clone(), &status);
         let (prober, mut health) = Prober::new(
             service.kind,
             service.health.clone(),
@@ -195,7 +211,9 @@ impl InstanceTask {
             previous,
             &self.context.probes,
         );
-        let mut probing: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(prober.run());
+        let mut probing: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async {
+            tokio::join!(prober.run(), reloader.run());
+        });
         self.status.ports.clone_from(&record.ports);
         self.status.started_ms = Some(status.started_ms);
         self.on_shim_status(&status);
@@ -217,8 +235,8 @@ impl InstanceTask {
                 }
             };
             if matches!(outcome, MonitorOutcome::ProbeFailed(_) | MonitorOutcome::StopRequested) {
-                // Cancel any probe in flight. Its connection would keep a single-worker server from
-                // finishing the requests being drained.
+                // Cancel any probe or reload in flight. Its connection would keep a single-worker
+                // server from finishing the requests being drained.
                 probing = Box::pin(pending());
             }
             match outcome {
@@ -293,12 +311,15 @@ impl InstanceTask {
         health: &mut watch::Receiver<HealthState>,
     ) -> MonitorOutcome {
         let mut lease = self.context.lease.subscribe();
+        let mut reload_status = self.reload_status.subscribe();
         loop {
             if *self.desired.borrow_and_update() == DesiredMode::Stop {
                 return MonitorOutcome::StopRequested;
             }
             entry.set_address(health.borrow().address);
             entry.sync(self.status.ready).await;
+            let ReloadStatus { bindings, error } = reload_status.borrow_and_update().clone();
+            (self.status.bindings, self.status.reload_error) = (bindings, error);
             // Report only after registering, so that a ready instance is always reachable.
             self.report_status();
             tokio::select! {
@@ -319,6 +340,7 @@ impl InstanceTask {
                     }
                     self.on_health(&health);
                 }
+                _ = reload_status.changed() => {}
                 _ = lease.changed() => {}
                 () = entry.retry_due() => {}
             }
@@ -345,6 +367,9 @@ impl InstanceTask {
         self.status.standby_address = (is_healthy && standby_reason.is_some()).then_some(address);
         if self.status.ready {
             self.status.ready_ms.get_or_insert_with(now_ms);
+        }
+        if is_healthy || self.status.ready_ms.is_some() {
+            self.was_ready.send_replace(true);
         }
         let reason =
             if is_running { health.reason.clone() } else { Some(ORPHANS_REASON.to_owned()) };
@@ -433,9 +458,11 @@ impl InstanceTask {
     /// Reports the instance's exit.
     fn finish(&mut self, exit: Exit) {
         tracing::info!(instance = self.id, cause = ?exit.cause, "instance ended");
+        remove_values(&self.directory);
         self.mark_unready();
         self.status.phase = Phase::Exited;
         self.status.reason = None;
+        self.status.reload_error = None;
         self.status.pid = None;
         self.status.exit = Some(exit);
         self.report_status();

@@ -8,11 +8,19 @@ use synod_shim::MARK_VARIABLE;
 use synod_spec::{Service, Template, TemplateSegment};
 
 use crate::opentelemetry;
+use crate::values::FILES_VARIABLE;
 
 /// Variables that identify an instance. They are never inherited, even if `synod up` runs in
 /// another instance's shell.
-const IDENTITY_VARIABLES: [&str; 6] =
-    ["SYNOD_APP", "SYNOD_DATA", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT", MARK_VARIABLE];
+const IDENTITY_VARIABLES: [&str; 7] = [
+    "SYNOD_APP",
+    "SYNOD_DATA",
+    "SYNOD_INSTANCE",
+    "SYNOD_SERVICE",
+    "SYNOD_SLOT",
+    FILES_VARIABLE,
+    MARK_VARIABLE,
+];
 
 /// Variables for the app API. A manifest may override them, but they are not inherited, because a
 /// shell that has them belongs to another instance.

@@ -12,10 +12,13 @@ use synod_spec::TemplateSegment;
 
 use crate::assignment_record::AssignmentRecord;
 use crate::caller_env::instance_environment;
+use crate::values::{SecretTexts, load_secrets};
 
 /// The minimum length of a masked value. Shorter ones, such as ports and `false`, occur in any
 /// message by chance.
 const VALUE_BYTES_MIN: usize = 6;
+/// The minimum length at which the start of a value is masked at the end of a truncated output.
+const PREFIX_BYTES_MIN: usize = 32;
 
 /// Variables that are not masked. They describe the instance or its user, and messages are much
 /// clearer with their values.
@@ -37,8 +40,13 @@ const PUBLIC_VARIABLES: [&str; 11] = [
 pub(super) struct SecretMask(Vec<(String, String)>);
 
 impl SecretMask {
-    /// Reads the variables of an instance. Blocks.
-    pub(super) fn load(data_dir: &Path, app: &str, instance: &str) -> io::Result<Self> {
+    /// Reads the variables and secrets of an instance. Blocks.
+    pub(super) fn load(
+        data_dir: &Path,
+        app: &str,
+        instance: &str,
+        has_secrets: bool,
+    ) -> io::Result<Self> {
         let directory = InstanceDirectory::new(data_dir, app, instance);
         let mut environment = instance_environment(data_dir, app, instance)?.unwrap_or_default();
         environment.retain(|name, _| !PUBLIC_VARIABLES.contains(&name.as_str()));
@@ -51,12 +59,21 @@ impl SecretMask {
             }
         }
         let references = directory.references()?.unwrap_or_default();
-        Ok(Self::new(references.into_iter().chain(environment)))
+        let secrets = if has_secrets {
+            load_secrets(&directory, &record.ok_or(io::ErrorKind::NotFound)?.service)?
+        } else {
+            SecretTexts::default()
+        };
+        Ok(Self::new(references.into_iter().chain(environment), secrets))
     }
 
-    fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
-        let mut texts = Vec::new();
-        for (name, value) in variables {
+    fn new(variables: impl IntoIterator<Item = (String, String)>, secrets: SecretTexts) -> Self {
+        // A declared secret is masked however short it is.
+        let declared = secrets.0.iter().filter(|(_, value)| !value.trim().is_empty());
+        let mut texts: Vec<_> = declared
+            .map(|(name, value)| (value.trim().to_owned(), format!("${{{name}}}")))
+            .collect();
+        for (name, value) in secrets.0.into_iter().chain(variables) {
             // Mask each trimmed line of the value separately, because a reason quotes only one such
             // line.
             let lines = value.lines().map(str::trim).filter(|line| line.len() >= VALUE_BYTES_MIN);
@@ -76,7 +93,10 @@ impl SecretMask {
     pub(super) fn apply(&self, output: &str) -> String {
         let (mut masked, mut hidden_until) = (String::new(), 0);
         for (index, character) in output.char_indices() {
-            match self.0.iter().find(|(text, _)| output[index..].starts_with(text)) {
+            let rest = &output[index..];
+            let is_truncated =
+                |text: &str| rest.len() >= PREFIX_BYTES_MIN && text.starts_with(rest);
+            match self.0.iter().find(|(text, _)| rest.starts_with(text) || is_truncated(text)) {
                 Some((text, replacement)) if index + text.len() > hidden_until => {
                     masked.push_str(replacement);
                     hidden_until = index + text.len();
@@ -121,10 +141,15 @@ mod tests {
             ("URL", "postgres://me:p%40ß%@db/shop"),
             ("NO_PASSWORD", "redis://me:@cache"),
         ];
-        let mask = SecretMask::new(variables.map(|(name, value)| (name.into(), value.into())));
+        let long = "0123456789".repeat(5);
+        let secrets = [("secret.pin", "77\n"), ("secret.pin.previous", ""), ("secret.long", &long)];
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let mask = SecretMask::new(variables.map(owned), SecretTexts(secrets.map(owned).into()));
         for (output, expected) in [
             ("db:5432 - no response", "db:5432 - no response"),
             ("ä abcdef, abcdef", "ä ${A}, ${A}"),
+            ("wrong pin 77", "wrong pin ${secret.pin}"),
+            (&long[..35], "${secret.long}"),
             ("abcdefghi", "${A}${B}"),
             ("bad key line-two", "bad key ${KEY}"),
             ("cannot open postgres://me:p%40ß%@db/shop", "cannot open ${URL}"),

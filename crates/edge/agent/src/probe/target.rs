@@ -1,9 +1,10 @@
-//! Runs a single probe against an instance.
+//! Sends a single probe or reload request to an instance.
 
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ use crate::process_set::ProcessSet;
 
 /// The longest wait for the body of an error response, which often names the cause.
 const BODY_TIMEOUT: Duration = Duration::from_millis(50);
+/// The longest wait for the response to a reload request.
+const POST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of a quoted response body.
 const QUOTE_CHARS_MAX: usize = 120;
 
@@ -52,6 +55,7 @@ pub(crate) struct ProbeTarget {
     pub(crate) mark: String,
     /// Whether the manifest closes its standard input.
     pub(crate) close_stdin: bool,
+    pub(crate) has_secrets: bool,
 }
 
 impl ProbeTarget {
@@ -166,8 +170,11 @@ impl ProbeTarget {
     async fn mask(&self, output: String) -> String {
         let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
         let instance = self.instance.clone();
-        let mask =
-            move || SecretMask::load(&data_dir, &app, &instance).map(|mask| mask.apply(&output));
+        let has_secrets = self.has_secrets;
+        let mask = move || {
+            SecretMask::load(&data_dir, &app, &instance, has_secrets)
+                .map(|mask| mask.apply(&output))
+        };
         let masked = spawn_blocking(mask).await.unwrap_or_else(|error| Err(error.into()));
         masked.unwrap_or_else(|error| {
             format!("(output hidden: cannot read the instance's environment: {})", error.kind())
@@ -195,16 +202,39 @@ impl ProbeTarget {
     }
 
     async fn probe_http(&self, port: &str, path: &str) -> Result<Option<IpAddr>, HealthCheckError> {
+        self.request("GET", port, path, &[("user-agent", "synod-probe")], 200..400).await.map(Some)
+    }
+
+    /// Sends a reload request. The error is masked, like that of a probe.
+    pub(crate) async fn post(&self, port: &str, path: &str) -> Result<(), String> {
+        // Spring's actuator endpoints consume only JSON.
+        let headers = [
+            ("user-agent", "synod-reload"),
+            ("content-type", "application/json"),
+            ("content-length", "0"),
+        ];
+        let request = self.request("POST", port, path, &headers, 200..300);
+        let problem = match tokio::time::timeout(POST_TIMEOUT, request).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) => error.text,
+            Err(_) => format!("got no response within {POST_TIMEOUT:?}"),
+        };
+        Err(format!("POST {path} on port {} {problem}", self.port_label(port)))
+    }
+
+    async fn request(
+        &self,
+        method: &str,
+        port: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        successful: Range<u16>,
+    ) -> Result<IpAddr, HealthCheckError> {
         let (stream, address) = self.connect(port).await?;
         let host = format!("localhost:{}", self.ports.get(port).copied().unwrap_or_default());
         let traceparent = super::unsampled_traceparent();
-        let headers = [
-            ("host", &*host),
-            ("user-agent", "synod-probe"),
-            ("accept", "*/*"),
-            ("traceparent", &traceparent),
-        ];
-        let response = StatusProbe::get(stream, path, &headers).await;
+        let common = [("host", &*host), ("accept", "*/*"), ("traceparent", &traceparent)];
+        let response = StatusProbe::send(stream, method, path, &[&common, headers].concat()).await;
         let response = response.map_err(|error| match error {
             // A server that has too many connections closes some without a response.
             ProbeError::Closed => HealthCheckError::no_response("got no HTTP response".into()),
@@ -212,8 +242,8 @@ impl ProbeTarget {
             ProbeError::NotHttp => HealthCheckError::unhealthy("got no HTTP response".into()),
         })?;
         let status = response.status;
-        if (200..400).contains(&status) {
-            return Ok(Some(address));
+        if successful.contains(&status) {
+            return Ok(address);
         }
         let quote = self.quote_body(&response.body_start(BODY_TIMEOUT).await).await;
         Err(HealthCheckError::unhealthy(format!("returned {status}{quote}")))

@@ -35,6 +35,7 @@ async fn server(responses: &'static [&'static str]) -> ProbeTarget {
         logs: LogReader::new(std::path::Path::new("/nonexistent")),
         data_dir: "/nonexistent".into(),
         mark: String::new(),
+        has_secrets: false,
         close_stdin: false,
     }
 }

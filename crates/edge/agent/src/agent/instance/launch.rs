@@ -28,6 +28,7 @@ use crate::process_set::ProcessSet;
 use crate::run_as::ServiceUser;
 use crate::start_check::{InstanceStartError, find_program};
 use crate::token::InstanceToken;
+use crate::values::{FILES_VARIABLE, ResolvedValues, ValueDirectory};
 
 /// The longest wait for addresses that are injected into every instance, but that the manifest does
 /// not reference.
@@ -61,14 +62,15 @@ impl InstanceTask {
         let Some(data_lock) = lock.map_err(|error| start_failed_exit(&error))? else {
             return Err(cancelled_exit());
         };
+        let values = self.fetch_values(assignment).await.ok_or_else(cancelled_exit)?;
         self.register_token(&service.name, assignment.instance.created_ms);
-        let prepared = self.prepare(assignment, run_as.as_ref()).await;
+        let prepared = self.prepare(assignment, &values, run_as.as_ref()).await;
         let Some((spec, record, caller_env)) =
             prepared.map_err(|error| start_failed_exit(&error))?
         else {
             return Err(cancelled_exit());
         };
-        let started = self.start(&spec, &record, &caller_env, data_lock).await;
+        let started = self.start(spec, &record, &caller_env, &values, data_lock).await;
         match started {
             Ok((link, status)) => Ok((link, status, record)),
             Err(error) => {
@@ -78,10 +80,12 @@ impl InstanceTask {
         }
     }
 
-    /// Resolves the ports, environment and program. Returns `None` if the start is cancelled.
+    /// Resolves the ports, environment and program, and writes the files. Secrets are still
+    /// placeholders in the result. Returns `None` if the start is cancelled.
     async fn prepare(
         &mut self,
         assignment: &Assignment,
+        values: &ResolvedValues,
         run_as: Option<&ServiceUser>,
     ) -> Result<Option<(ShimSpec, AssignmentRecord, Arc<SuppliedEnvironment>)>, InstanceStartError>
     {
@@ -90,11 +94,20 @@ impl InstanceTask {
         let caller_env = self.context.environments.load(assignment.job.environment.as_ref());
         let caller_env = caller_env.map_err(InstanceStartError::EnvironmentUnreadable)?;
         let user = run_as.map(|run_as| &run_as.user);
+        let substituted = values.substitute(caller_env.substitute(service));
+        let substituted = substituted.map_err(InstanceStartError::Values)?;
         let Some((command, mut environment)) =
-            self.resolve_command(assignment, &caller_env, &ports, user).await
+            self.resolve_command(assignment, &substituted, &caller_env, &ports, user).await
         else {
             return Ok(None);
         };
+        let credentials = run_as.and_then(ServiceUser::credentials);
+        let directory = ValueDirectory::choose(&self.context.data_dir, service, credentials);
+        let directory = directory.map_err(InstanceStartError::Values)?;
+        self.write_values(directory.clone(), values).map_err(InstanceStartError::Values)?;
+        if let Some(directory) = directory.as_ref().filter(|_| !service.files.is_empty()) {
+            environment.insert(FILES_VARIABLE.to_owned(), directory.files().display().to_string());
+        }
         let processes = ProcessSet::create().map_err(InstanceStartError::ProcessMark)?;
         let record = AssignmentRecord::new(assignment, ports, processes);
         environment.insert(MARK_VARIABLE.to_owned(), record.processes.mark.clone());
@@ -124,13 +137,14 @@ impl InstanceTask {
             stop_signal: signal.get(),
             stop_grace_ms: millis(service.stop.grace),
             orphan_after_ms: assignment.app.orphan_after_ms,
-            credentials: run_as.and_then(ServiceUser::credentials).cloned().map(Into::into),
+            credentials: credentials.cloned().map(Into::into),
             // Some programs exit when stdin closes, such as watchers and servers with a prompt.
             open_input: service.kind == Kind::Service && !service.close_stdin,
             is_service: service.kind == Kind::Service,
             open_files: Some(caller_env.open_files.unwrap_or_else(initial_open_files)),
             umask: caller_env.umask,
             main_process_only: false,
+            value_directory: directory.map(|directory| directory.path().to_owned()),
         };
         Ok(Some((spec, record, caller_env)))
     }
@@ -169,20 +183,20 @@ impl InstanceTask {
     async fn resolve_command(
         &mut self,
         assignment: &Assignment,
+        service: &Service,
         caller_env: &SuppliedEnvironment,
         ports: &BTreeMap<String, u16>,
         user: Option<&SystemUser>,
     ) -> Option<(Vec<String>, BTreeMap<String, String>)> {
         let mut addresses = self.context.addresses.clone();
         let optional_deadline = Instant::now() + OPTIONAL_ADDRESS_TIMEOUT;
-        let service = caller_env.substitute(&assignment.job.spec);
         let inherited = caller_env.inherited(&service.name);
         let api_variables = self.token.as_ref().map(InstanceToken::environment).unwrap_or_default();
         loop {
             let address_book = addresses.borrow_and_update().clone();
             let builder = EnvironmentBuilder {
                 app: &assignment.app.app,
-                service: &service,
+                service,
                 instance: &self.id,
                 slot: assignment.instance.slot,
                 directory: assignment.instance.directory,
@@ -225,13 +239,15 @@ impl InstanceTask {
 
     async fn start(
         &mut self,
-        spec: &ShimSpec,
+        mut spec: ShimSpec,
         record: &AssignmentRecord,
         caller_env: &SuppliedEnvironment,
+        values: &ResolvedValues,
         data_lock: Option<DirectoryLock>,
     ) -> Result<(ShimLink, ShimStatus), std::io::Error> {
         self.status.reason = None;
         self.write_records(record, &spec.environment)?;
+        values.secret_texts().fill(&mut spec.environment);
         // Save the referenced values, so that `SecretMask` can hide them in probe output. The saved
         // environment is not enough: a value may be only a part of a variable or of an argument.
         let values: BTreeMap<_, _> = references(&record.service)
@@ -245,7 +261,7 @@ impl InstanceTask {
         if !values.is_empty() {
             self.directory.write_references(&values)?;
         }
-        self.context.shim_launcher.start(spec, &record.processes.mark, data_lock).await
+        self.context.shim_launcher.start(&spec, &record.processes.mark, data_lock).await
     }
 
     fn write_records(
