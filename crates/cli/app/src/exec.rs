@@ -1,13 +1,14 @@
 //! `synod exec` and `synod env`: expose a service's environment to the user's commands.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::Result;
 use clap::Args;
 use synod_agent::offline::{self, RunningInstance};
+use synod_agent::{ValuesRemovedError, instance_command, last_instance_command};
 use synod_cli_session::manifest_file::LocalManifest;
 use synod_cli_session::resolve::{self, QualifiedService};
 use synod_cli_session::{CliSession, block_on};
@@ -98,12 +99,24 @@ fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Com
     })?;
     let (QualifiedService { app, service }, instance) = found.expect("lookup succeeded");
     let dir = session.data_dir.path();
-    if let Some(instance) = instance
-        && let Ok(command) = synod_agent::instance_command(dir, &app, &instance, program)
-    {
-        return Ok(command);
-    }
-    synod_agent::last_instance_command(dir, &app, &service, program).map_err(|error| {
+    let load = |instance: Option<&str>| match instance {
+        Some(instance) => instance_command(dir, &app, instance, program),
+        None => last_instance_command(dir, &app, &service, program),
+    };
+    let load_or_restore = |instance: Option<&str>| match load(instance) {
+        Err(error) if ValuesRemovedError::is_cause_of(&error) => {
+            let restored = block_on(restore_values(session, &app, &service, instance));
+            restored.map_err(io::Error::other).and_then(|()| load(instance))
+        }
+        result => result,
+    };
+    let command = match load_or_restore(instance.as_deref()) {
+        // The records may have just been archived. If not, the first error says more.
+        Err(first) if instance.is_some() => load_or_restore(None)
+            .map_err(|last| if last.kind() == ErrorKind::NotFound { first } else { last }),
+        result => result,
+    };
+    command.map_err(|error| {
         let reason = match error.kind() {
             ErrorKind::NotFound => {
                 "it has not started yet; `synod ps` shows what it waits for".to_owned()
@@ -113,6 +126,21 @@ fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Com
         Failure::new(FailureKind::NotFound, format!("{app}/{service} has no environment: {reason}"))
             .into()
     })
+}
+
+/// Asks the daemon for the files and secrets that were removed when an instance ended.
+async fn restore_values(
+    session: &CliSession,
+    app: &str,
+    service: &str,
+    instance: Option<&str>,
+) -> Result<()> {
+    let client = AdminClient::new(&session.data_dir.socket());
+    anyhow::ensure!(
+        client.is_up().await,
+        "only a daemon can provide its files and secrets again; run `synod daemon start`"
+    );
+    client.app(app).restore_values(service, instance).await
 }
 
 /// Resolves the service and picks its newest instance, preferring ready ones.

@@ -90,6 +90,14 @@ impl<'a> AppClient<'a> {
         discard(self.client.without_body(Method::POST, path))
     }
 
+    /// Makes the daemon write the files and secrets of an ended instance, or of the service's last
+    /// start, to their directory again.
+    pub fn restore_values(self, service: &str, instance: Option<&str>) -> ResponseFuture<'a, ()> {
+        let path = self.path(&format!("/services/{}/restore-values", percent_encode(service)));
+        let path = with_query(&path, &[("instance", instance)]);
+        discard(self.client.without_body(Method::POST, path))
+    }
+
     pub fn restart_service(
         self,
         service: &str,
