@@ -44,6 +44,7 @@ mod process_cluster;
 mod rebuilding;
 mod rehearse;
 mod released;
+mod reloading;
 mod repeated_restores;
 mod resources;
 mod restored;
