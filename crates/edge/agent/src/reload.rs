@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::one_line::one_line;
 use crate::probe::ProbeTarget;
-use crate::values::{ResolvedValues, ValueSource, ValuesRecord};
+use crate::values::{ResolvedValues, ValueDirectory, ValueSource, ValuesRecord};
 use plan::{ReloadState, ReloadStep, plan};
 
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(250, 10_000);
@@ -85,7 +85,7 @@ impl Reloader {
                 self.report_error(&error.to_string());
                 sleep(delay).await;
                 delay = RETRY_BACKOFF.after(delay);
-                record.directory.iter().for_each(|directory| directory.remove_old_generations());
+                record.directory.iter().for_each(ValueDirectory::remove_old_generations);
             }
             self.report_bindings(record);
             let Some(directory) = &record.directory else { return pending().await };

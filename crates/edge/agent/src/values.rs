@@ -55,6 +55,6 @@ pub struct ValuesRemovedError;
 impl ValuesRemovedError {
     #[must_use]
     pub fn is_cause_of(error: &io::Error) -> bool {
-        error.get_ref().is_some_and(|cause| cause.is::<Self>())
+        matches!(error.get_ref(), Some(cause) if cause.is::<Self>())
     }
 }

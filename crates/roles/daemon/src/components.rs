@@ -33,6 +33,7 @@ use crate::app_server::{AppRuntime, AppServer};
 use crate::data_plane::DataPlaneHandle;
 use crate::options::DaemonOptions;
 use crate::store_handle::StoreHandle;
+use crate::values::StoredValues;
 use crate::{console, events, measurements, otlp_backend, slow_writes, timeline, trusted_proxies};
 
 /// The shutdown timeout for each group of tasks.
@@ -124,6 +125,8 @@ impl DaemonComponents {
         agent_options.gateway_port = Some(data_plane.port());
         agent_options.probes = probes;
         agent_options.tokens = Some(app_server.tokens().clone());
+        let values = StoredValues(deployer.clone());
+        agent_options.values = Arc::new(values.clone());
         let environments = agent_options.environments.clone();
         tasks.spawn(TaskKind::long_running("agent"), Agent::run(agent_options));
 
@@ -166,7 +169,8 @@ impl DaemonComponents {
             caller_envs: environments.clone(),
             diagnose: console::diagnosis_callback(data_dir, front_tasks.clone()),
         };
-        let mut extra_routes = synod_jaeger::router(telemetry.clone());
+        let mut extra_routes = synod_jaeger::router(telemetry.clone())
+            .merge(values.routes(data_dir.path().to_owned()));
         // Apps do not need the console, so its failure is not fatal.
         let console = Console::open(console_deps, front_tasks.clone()).map_err(anyhow::Error::from);
         match console.and_then(|console| Ok((console::listen(&console, data_dir)?, console))) {

@@ -23,6 +23,7 @@ mod slow_writes;
 pub mod store_handle;
 mod timeline;
 mod trusted_proxies;
+mod values;
 
 use std::io::Write;
 use std::process;
