@@ -2,6 +2,7 @@
 
 mod display_events;
 mod failure_logs;
+mod reload_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use synod_term::Terminal;
 use crate::needs::transitive_needs;
 use crate::view::{LiveDisplay, PendingServices};
 use display_events::{DisplayEvent, DisplayEvents};
+use reload_failures::{ReloadFailures, pending_reloads};
 
 /// The maximum number of pending services listed in a message.
 const LISTED_MAX: usize = 20;
@@ -66,6 +68,7 @@ pub(crate) struct AppWatcher {
     display: LiveDisplay,
     statuses: JsonLineStream,
     events: DisplayEvents,
+    reload_failures: ReloadFailures,
     /// Failed instances whose last log lines were printed.
     reported_failures: BTreeSet<String>,
     /// Instances whose failed predecessor was already looked up.
@@ -89,6 +92,7 @@ impl AppWatcher {
             display: LiveDisplay::new(terminal, health.info.gateway_port),
             statuses,
             events: DisplayEvents::new()?,
+            reload_failures: ReloadFailures::default(),
             reported_failures: BTreeSet::new(),
             checked_replacements: BTreeSet::new(),
             stopping: BTreeSet::new(),
@@ -248,7 +252,7 @@ impl AppWatcher {
                         // Check this first, because a removed app would also count as settled.
                         return Ok(self.report_gone());
                     }
-                    if status.is_settled() {
+                    if is_up_to_date(&status) {
                         self.display.finish(&status);
                         self.print_warnings().await?;
                         return Ok(WaitOutcome::Settled);
@@ -269,6 +273,10 @@ impl AppWatcher {
                         }
                     }
                     last_status = Some(status);
+                }
+                status = self.reload_failures.next() => {
+                    let message = format!("{} failed to reload", self.app);
+                    return Err(self.unready_error(&status, &message, hint).await?.into());
                 }
                 waited = &mut timeout => {
                     let message = format!("{} is not ready after {waited}", self.app);
@@ -322,7 +330,7 @@ impl AppWatcher {
                         continue;
                     }
                     self.show(&status).await?;
-                    let is_ready = status.is_settled() && status.state == AppState::Run;
+                    let is_ready = is_up_to_date(&status) && status.state == AppState::Run;
                     if is_ready && !std::mem::replace(ready_printed, true) {
                         if !self.display.redraws() {
                             self.display.finish(&status);
@@ -330,6 +338,10 @@ impl AppWatcher {
                         self.display.info(&format!("{} is ready; Ctrl-C stops it", self.app));
                         self.print_warnings().await?;
                     }
+                }
+                status = self.reload_failures.next() => {
+                    let pending = format_pending(&status, |_| true);
+                    self.display.info(&format!("{} failed to reload:{pending}", self.app));
                 }
                 event = self.events.next() => self.handle_event(event?),
             }
@@ -456,6 +468,7 @@ impl AppWatcher {
     }
 
     async fn show(&mut self, status: &AppStatus) -> Result<()> {
+        self.reload_failures.on_status(status);
         self.print_failures(status).await?;
         self.display.update(status);
         Ok(())
@@ -522,6 +535,11 @@ impl ServiceGoal {
     }
 }
 
+/// Returns whether every service has settled and has reloaded its files.
+fn is_up_to_date(status: &AppStatus) -> bool {
+    status.is_settled() && pending_reloads(status).next().is_none()
+}
+
 const IN_PROGRESS_HINT: &str = "the operation continues; `synod ps` shows its progress";
 
 /// Returns the error for a wait that timed out while the operation continues.
@@ -533,6 +551,7 @@ fn timeout_error(message: &str, pending: &str) -> Failure {
 /// an old instance that is still stopping.
 fn format_pending(status: &AppStatus, is_selected: impl Fn(&str) -> bool) -> String {
     let mut pending = PendingServices::from_status(status).services;
+    pending.extend(pending_reloads(status));
     let stopping = status.services.iter().flat_map(|service| {
         let stopping = service.instances.iter().map(|report| &report.instance);
         let stopping = stopping.filter(|instance| instance.desired == Desired::Stop);

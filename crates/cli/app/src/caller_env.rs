@@ -9,7 +9,7 @@ use anyhow::Result;
 use synod_agent::{SuppliedEnvironment, references};
 use synod_manifest::parse_env_file;
 use synod_operation::{Failure, FailureKind};
-use synod_spec::{App, Service};
+use synod_spec::{App, SecretSource, Service};
 use synod_term::Terminal;
 
 /// The variables that an isolated app still inherits: programs need them to run, and none points to
@@ -27,6 +27,7 @@ pub(crate) fn collect(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironm
         caller_env.dotenv = read_dotenv(app, &caller_env.environment)?;
     }
     add_env_files(app, &mut caller_env, terminal)?;
+    remove_secrets(app, &mut caller_env, terminal);
     // Do not store `.env` values that no service refers to.
     caller_env.dotenv.retain(|name, _| names.contains(name));
     reject_unset(app, &caller_env, terminal, |name| {
@@ -50,6 +51,28 @@ pub(crate) fn collect_isolated(app: &App, terminal: &Terminal) -> Result<Supplie
         )
     })?;
     Ok(caller_env)
+}
+
+/// Returns a variable of the `.env` beside the manifest.
+pub(crate) fn dotenv_value(app: &App, name: &str) -> Result<Option<String>> {
+    Ok(read_dotenv(app, &from_process().environment)?.remove(name))
+}
+
+/// Removes the variables that secrets are read from, because the daemon saves `caller_env`
+/// unencrypted.
+fn remove_secrets(app: &App, caller_env: &mut SuppliedEnvironment, terminal: &Terminal) {
+    for (secret, source) in &app.secrets {
+        let SecretSource::Env(name) = source else { continue };
+        caller_env.environment.remove(name);
+        for (service, variables) in &mut caller_env.env_files {
+            if variables.remove(name).is_some() && !app.services[service].env.contains_key(name) {
+                terminal.info(&format!(
+                    "service.{service}.env_file: {name} is ignored, because it holds a secret; \
+                     write env.{name} = \"${{secret.{secret}}}\" if the service needs it"
+                ));
+            }
+        }
+    }
 }
 
 fn from_process() -> SuppliedEnvironment {

@@ -10,6 +10,8 @@ use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_spec::{App, Kind};
 use synod_term::Exit;
 
+use crate::config_sources;
+
 /// Check a manifest without running anything.
 ///
 /// Reports every mistake with its line and column, and exits with 2 if there is one.
@@ -26,6 +28,8 @@ pub struct CheckArgs {
 pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
     let file = args.manifest.file()?;
     let mut app = manifest_file::read(&args.manifest, session)?;
+    let configs = config_sources::read(&app, &session.terminal)?;
+    config_sources::check_keys(&app, &configs, &session.terminal)?;
     if args.expanded {
         // Match the service directories, which are canonical too.
         app.path = fs::canonicalize(&app.path)?;
@@ -48,6 +52,8 @@ fn summarize(app: &App) -> String {
         (app.subscriptions.len(), "subscription", false),
         (app.schedules.len(), "schedule", false),
         (app.sagas.len(), "saga", false),
+        (app.configs.len(), "configuration", false),
+        (app.secrets.len(), "secret", false),
     ] {
         if count > 0 || show_zero {
             let plural = if count == 1 { "" } else { "s" };

@@ -7,6 +7,7 @@ mod retries;
 mod runner;
 mod scratch_dir;
 mod search;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -34,6 +35,7 @@ use load::LoadSource;
 use runner::SeedRunner;
 use scratch_dir::ScratchDir;
 use search::SeedSearch;
+use values::RehearsalValues;
 
 /// The profile that applies unless `--profile` is given.
 const DEFAULT_PROFILE: &str = "rehearse";
@@ -111,6 +113,7 @@ struct PreparedApp {
     app: App,
     load: LoadSource,
     caller_env: SuppliedEnvironment,
+    values: RehearsalValues,
     spared_targets: BTreeSet<String>,
     data_copy: DataCopy,
     /// The network of the sandbox, if there is a sandbox.
@@ -128,6 +131,7 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
         app,
         load,
         caller_env,
+        values,
         spared_targets,
         data_copy,
         network,
@@ -161,6 +165,7 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
         sandbox: sandbox.as_ref(),
         app,
         caller_env,
+        values,
         allow_list: &allow_list,
         files: &UserFiles::new(app, &unwatched_dirs, &allow_list),
         load,
@@ -197,8 +202,11 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     let mut app = manifest_file::read(&manifest, scratch.session())?;
     let load = LoadSource::choose(&mut app, &args.load)?;
     let caller_env = caller_env::collect_isolated(&app, &session.terminal)?;
+    let profile = manifest.profile.as_deref().unwrap_or(DEFAULT_PROFILE);
+    let values = RehearsalValues::read(&app, profile, &session.terminal)?;
+    let settings = values.as_settings(&app, &caller_env)?;
     let needs_network =
-        check_external_addresses(session, args, &app, &caller_env.env_files, scratch.path())?;
+        check_external_addresses(session, args, &app, &settings.env_files, scratch.path())?;
     let spared_targets = resolve_spared_targets(args, &app)?;
     let network = args.sandbox.choose(needs_network, &session.terminal)?;
     let real_app = RealApp::find(&app, &session.data_dir).await?;
@@ -215,7 +223,7 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
             !(hidden_dirs.contains(dir) || copied_dirs.contains(dir) && dir.is_dir())
         });
     }
-    synod_isolation::check_references(&app, &caller_env, &exposed_dirs, &args.allow)?;
+    synod_isolation::check_references(&app, &settings, &exposed_dirs, &args.allow)?;
     real_app.check_builds(&app, &args.allow)?;
     if network != Some(NetworkMode::Private) {
         real_app.check_ports(&app, &args.allow)?;
@@ -244,6 +252,7 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
         app,
         load,
         caller_env,
+        values,
         spared_targets,
         data_copy,
         network,
@@ -281,9 +290,8 @@ fn check_external_addresses(
     let has_addresses = !external.is_empty();
     external.retain(|external| !args.allow.contains(&external.name));
     for external in &external {
-        session
-            .terminal
-            .error(&format!("{} points outside the app, to {}", external.name, external.address));
+        let address = if external.name.starts_with("secret.") { "***" } else { &external.address };
+        session.terminal.error(&format!("{} points outside the app, to {address}", external.name));
     }
     let names: BTreeSet<&str> = external.iter().map(|external| external.name.as_str()).collect();
     if names.is_empty() {

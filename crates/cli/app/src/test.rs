@@ -17,7 +17,7 @@ use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::{app_server, launch};
-use synod_datadir::test_sandbox;
+use synod_datadir::{secret_variables, test_sandbox};
 use synod_isolation::RealApp;
 use synod_jobs::AppState;
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
@@ -114,6 +114,8 @@ async fn prepare(
     // The lock keeps `synod up` from starting the app before the test does.
     let build_lock =
         AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
+    // The next check may start a daemon.
+    secret_variables::record(&session.data_dir, app.secret_variables())?;
     tokio::select! {
         biased;
         () = interrupts.next() => return Ok(None),

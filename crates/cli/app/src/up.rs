@@ -18,8 +18,8 @@ use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{CliSession, pending, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch;
-use synod_datadir::{ChoiceEffect, StoreChoice, pending_down};
-use synod_jobs::{ApplyParams, Sources};
+use synod_datadir::{ChoiceEffect, StoreChoice, pending_down, secret_variables};
+use synod_jobs::{ApplyParams, ApplyPlan, Sources};
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_spec::App;
 use synod_term::Exit;
@@ -28,7 +28,7 @@ use crate::app_watcher::{AppWatcher, WaitOutcome};
 use crate::caller_env;
 use crate::check::print_hints;
 use crate::down::{FirstInterrupt, stop_app};
-use crate::lost_data;
+use crate::{config_sources, lost_data, secret_sources};
 use reload::AppReloader;
 use submit::submit;
 
@@ -71,6 +71,10 @@ pub struct UpArgs {
     #[arg(long, conflicts_with_all = ["detach", "plan"])]
     watch: bool,
 
+    /// Describe the change in the history of releases, configurations and secrets
+    #[arg(long, short, value_name = "TEXT")]
+    message: Option<String>,
+
     /// Keep apps in this cluster instead of the daemon's own store: synod://HOST:PORT or
     /// etcd://HOST:PORT
     ///
@@ -104,6 +108,10 @@ pub fn run(session: &CliSession, args: &UpArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let app = manifest_file::read(&args.manifest, session)?;
     print_hints(session, &app);
+    if !args.plan {
+        // A change of the store starts a daemon before the app is applied.
+        secret_variables::record(&session.data_dir, app.secret_variables())?;
+    }
     let members = args.members.map(StoreChoice::Members);
     if let Some(store) = members.as_ref().or(args.store.as_ref())
         && store.choose(&session.data_dir).await? == ChoiceEffect::ForNextDaemon
@@ -126,16 +134,9 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let mut logs_since = Timestamp::now();
     // Take the baseline before building, to detect files that are saved during the build.
     let baseline = reload::FileBaseline::new(session, args, &app);
-    let applied = start_or_update(
-        session,
-        app.clone(),
-        build_lock,
-        policy,
-        None,
-        args.force,
-        &mut interrupts,
-    )
-    .await?;
+    let mut request = read_request(session, app.clone())?;
+    (request.apply.force, request.message) = (args.force, args.message.clone());
+    let applied = apply(session, request, &app, build_lock, policy, &mut interrupts).await?;
     let AppliedApp { client, sources, .. } = applied;
     crate::console::print_app_link(&client, &name, &session.terminal).await;
     let Some(mut watcher) = watch_app(session, &client, &name).await? else {
@@ -217,26 +218,29 @@ pub(crate) async fn start(
     orphan_after: Option<Duration>,
     interrupts: &mut Interrupts,
 ) -> Result<AdminClient> {
-    Ok(start_or_update(session, app, build_lock, policy, orphan_after, false, interrupts)
-        .await?
-        .client)
+    let mut request = read_request(session, app.clone())?;
+    request.apply.orphan_after_ms =
+        orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
+    Ok(apply(session, request, &app, build_lock, policy, interrupts).await?.client)
 }
 
-async fn start_or_update(
-    session: &CliSession,
-    app: App,
-    build_lock: AppLock,
-    policy: BuildPolicy,
-    orphan_after: Option<Duration>,
-    force: bool,
-    interrupts: &mut Interrupts,
-) -> Result<AppliedApp> {
-    let selected = app.clone();
-    let orphan_after_ms =
-        orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
+/// Reads the environment, configurations and secrets of `app`. The request has no builds or sources
+/// yet.
+fn read_request(session: &CliSession, app: App) -> Result<ApplyRequest> {
+    let caller_env = Some(caller_env::collect(&app, &session.terminal)?);
+    let configs = config_sources::read(&app, &session.terminal)?;
+    let secrets = secret_sources::read(&app)?;
     let (builds, sources) = Default::default();
-    let desired = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save: false };
-    apply(session, desired, &selected, build_lock, policy, interrupts).await
+    let apply =
+        ApplyParams { app, builds, sources, orphan_after_ms: None, force: false, on_save: false };
+    Ok(ApplyRequest {
+        apply,
+        caller_env,
+        configs,
+        secrets,
+        author: session.author(),
+        message: None,
+    })
 }
 
 struct AppliedApp {
@@ -250,15 +254,14 @@ struct AppliedApp {
 /// recorded builds and sources.
 async fn apply(
     session: &CliSession,
-    desired: ApplyParams,
+    mut request: ApplyRequest,
     selected: &App,
     build_lock: AppLock,
     policy: BuildPolicy,
     interrupts: &mut Interrupts,
 ) -> Result<AppliedApp> {
-    let caller_env = Some(caller_env::collect(&desired.app, &session.terminal)?);
     let CliSession { data_dir, terminal } = session;
-    let mut request = ApplyRequest { apply: desired, caller_env };
+    secret_variables::record(data_dir, request.apply.app.secret_variables())?;
     if selected.services.values().any(|service| service.build.is_some()) {
         check_conflicts(session, &mut request, interrupts).await?;
     }
@@ -285,6 +288,7 @@ async fn apply(
     stale_restarts::restart_stale(&client, selected, &source_scan.sources, &mut plan).await?;
     let referenced_variables = caller_env::referenced_variables(&request.apply.app);
     plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
+    add_secret_notes(&request, &mut plan);
     terminal.info(&plan.to_string());
     // Listing apps makes the daemon read every instance. Skip it for an empty plan, which rules out
     // a rename.
@@ -293,6 +297,12 @@ async fn apply(
         session.with_retry(warn).await?;
     }
     Ok(AppliedApp { client, sources: source_scan.sources, is_unchanged: plan.is_empty() })
+}
+
+/// Notes the secrets whose source is absent, which may be a mistake.
+fn add_secret_notes(request: &ApplyRequest, plan: &mut ApplyPlan) {
+    let absent = secret_sources::describe_absent(&request.apply.app, &request.secrets);
+    plan.notes.extend(absent.iter().map(|reason| format!("{reason}, so the stored value stays")));
 }
 
 /// Reruns the tasks whose data is gone, but only if the daemon would accept the apply.

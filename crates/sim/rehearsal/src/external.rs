@@ -239,6 +239,8 @@ fn is_hostname(host: &str) -> bool {
 
 /// Returns whether the variable holds a host to connect to. Plain `HOST` is a listen address.
 fn is_host_variable(name: &str) -> bool {
+    // The keys of a configuration have any case.
+    let name = if name.starts_with("config.") { &name.to_ascii_uppercase() } else { name };
     name != "HOST"
         && ["HOST", "HOSTADDR", "HOSTNAME", "_SERVER"].iter().any(|end| name.ends_with(end))
 }

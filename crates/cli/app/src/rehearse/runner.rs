@@ -31,6 +31,7 @@ use tokio::time::{Instant, sleep};
 
 use super::load::{LoadOutcome, LoadSource};
 use super::scratch_dir::ScratchDir;
+use super::values::RehearsalValues;
 use crate::app_watcher::{AppWatcher, WaitOutcome};
 use crate::down::{FirstInterrupt, stop_app};
 use crate::watchdog::Watchdog;
@@ -63,6 +64,7 @@ pub(super) struct SeedRunner<'a> {
     pub(super) sandbox: Option<&'a Sandbox>,
     pub(super) app: &'a App,
     pub(super) caller_env: &'a SuppliedEnvironment,
+    pub(super) values: &'a RehearsalValues,
     /// The external resources that the app may use.
     pub(super) allow_list: &'a [String],
     pub(super) files: &'a UserFiles,
@@ -238,7 +240,14 @@ impl SeedRun<'_> {
             force: false,
             on_save: false,
         };
-        let request = ApplyRequest { apply, caller_env: Some(self.runner.caller_env.clone()) };
+        let request = ApplyRequest {
+            apply,
+            caller_env: Some(self.runner.caller_env.clone()),
+            configs: self.runner.values.configs.clone(),
+            secrets: self.runner.values.secrets.clone(),
+            author: None,
+            message: None,
+        };
         let mut retries_left = APPLY_RETRIES;
         loop {
             match self.client.apply_app(&request).await.map(drop) {

@@ -9,7 +9,7 @@ use synod_spec::App;
 
 use super::mounts::{self, SandboxMounts};
 use super::{TestArgs, persistent_copy};
-use crate::caller_env;
+use crate::{caller_env, config_sources};
 
 const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses the real data)";
 
@@ -65,7 +65,9 @@ pub(super) fn prepare(
         directories = &(&directories - &hidden_dirs) - &copy.directories();
     }
     let caller_env = caller_env::collect(app, &terminal.into_quiet())?;
-    check_references(app, &caller_env, &directories, &args.allow).context(CANNOT_ISOLATE)?;
+    let configs = config_sources::read(app, terminal)?;
+    let settings = config_sources::with_config_values(app, &configs, &caller_env)?;
+    check_references(app, &settings, &directories, &args.allow).context(CANNOT_ISOLATE)?;
     if needs_copy {
         persistent_copy::open(&copy_path, &mut copy, &args.allow, terminal)
             .context(CANNOT_ISOLATE)?;

@@ -1,6 +1,5 @@
 //! `synod up --plan`: prints the changes that `up` would make, without starting anything.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -9,28 +8,32 @@ use synod_api::ApplyRequest;
 use synod_build::{builds, sources};
 use synod_cli_session::CliSession;
 use synod_client::AdminClient;
+use synod_controller::ControlKeyspace;
 use synod_daemon::store_handle::StoreHandle;
 use synod_daemon::{DaemonOptions, launch};
 use synod_datadir::StoreChoice;
+use synod_deploy::{DeployError, DeployRequest, Deployer};
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_http::change_notes;
-use synod_jobs::{ApplyError, ApplyParams, ApplyPlan, Jobs, PlanChange, PlanRow, PlanTarget};
+use synod_jobs::{
+    ApplyError, ApplyParams, ApplyPlan, Jobs, PlanChange, PlanRow, PlanTarget, ValueKind, ValueRow,
+};
 use synod_operation::{Failure, FailureKind};
 use synod_sagas::Sagas;
-use synod_spec::App;
+use synod_secrets::SecretStore;
+use synod_spec::{App, SecretSource};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 use synod_term::Exit;
 
-use super::stale_restarts;
 use super::submit::{has_moved, submit};
-use crate::caller_env;
-use crate::lost_data;
+use super::{add_secret_notes, read_request, stale_restarts};
+use crate::{caller_env, config_sources, lost_data};
 
 pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let stale_builds = builds::stale(&app, data_dir);
-    let caller_env = Some(caller_env::collect(&app, terminal)?);
+    let mut request = read_request(session, app.clone())?;
     let referenced_variables = caller_env::referenced_variables(&app);
     // Without a store, no daemon has run here yet.
     let mut plan = if StoreChoice::may_have_state(data_dir)? {
@@ -39,14 +42,16 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
         let mut builds = builds::digests(&app)?;
         builds.retain(|name, _| stale_builds.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
-        let on_save = false;
-        let apply = ApplyParams { app, builds, sources, orphan_after_ms: None, force, on_save };
-        fetch_plan(session, ApplyRequest { apply, caller_env }).await?
+        request.apply = ApplyParams { builds, sources, force, ..request.apply };
+        let mut plan = fetch_plan(session, &mut request).await?;
+        add_secret_notes(&request, &mut plan);
+        plan
     } else {
-        initial_plan(&app)
+        config_sources::check_keys(&app, &request.configs, terminal)?;
+        initial_plan(&request)
     };
     plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
-    let mut text = plan.to_string();
+    let mut text = format!("{plan:#}");
     for (service, command) in stale_builds {
         text.push_str(&format!(
             "\n  build {service} first, and replace it if its output changes: {command}"
@@ -58,7 +63,7 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
 
 /// Gets the plan from the daemon, or else from its store. Starting a daemon would start every
 /// stored app.
-async fn fetch_plan(session: &CliSession, mut request: ApplyRequest) -> Result<ApplyPlan> {
+async fn fetch_plan(session: &CliSession, request: &mut ApplyRequest) -> Result<ApplyPlan> {
     let client = AdminClient::new(&session.data_dir.socket());
     if !client.is_up().await
         && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
@@ -68,7 +73,7 @@ async fn fetch_plan(session: &CliSession, mut request: ApplyRequest) -> Result<A
     // Wait for a daemon that is just starting.
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
     let mut plan = session
-        .with_retry(async || submit(session, &client, AdminClient::plan_app, &mut request).await)
+        .with_retry(async || submit(session, &client, AdminClient::plan_app, request).await)
         .await?;
     let lost = lost_data::services_with_lost_data(&request.apply.app);
     stale_restarts::plan_restarts(
@@ -82,35 +87,41 @@ async fn fetch_plan(session: &CliSession, mut request: ApplyRequest) -> Result<A
     Ok(plan)
 }
 
-async fn plan_from_store(session: &CliSession, request: ApplyRequest) -> Result<ApplyPlan> {
-    let ApplyRequest { apply, caller_env } = request;
+async fn plan_from_store(session: &CliSession, request: &ApplyRequest) -> Result<ApplyPlan> {
+    let ApplyRequest { apply, caller_env, configs, secrets, .. } = request;
     let tasks = Tasks::new();
     let handle = StoreHandle::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
     let mut jobs = Jobs::new(handle.store.clone());
     if let Some(environment) = caller_env {
         let environments = EnvironmentStore::new(session.data_dir.path());
-        jobs = jobs.with_caller(Arc::new(environments.caller(&handle.node, environment)?));
+        jobs = jobs.with_caller(Arc::new(environments.caller(&handle.node, environment.clone())?));
     }
     // A constant clock suffices, because planning never reads it.
     let keyspaces = AppKeyspaces::new(handle.store.clone());
     let subscriptions = Subscriptions::new(handle.store.clone(), keyspaces, Arc::new(|| 0));
     let sagas = Sagas::new(handle.store.clone(), Arc::new(|| 0));
     let notes = change_notes(&jobs, &subscriptions, &sagas, &apply.app).await;
-    let plan = match jobs.plan(&apply).await {
-        Err(ApplyError::PathConflict { existing, .. })
+    let control = ControlKeyspace::new(handle.store.clone());
+    let deployer =
+        Deployer::new(control.clone(), SecretStore::new(control, session.data_dir.path()));
+    let (configs, secrets) = (configs.clone(), secrets.clone());
+    let mut deploy = DeployRequest { configs, secrets, ..DeployRequest::new(apply.clone()) };
+    let plan = match deployer.plan(&jobs, &deploy).await {
+        Err(DeployError::Apply(ApplyError::PathConflict { existing, .. }))
             if has_moved(session, &existing, &apply.app)? =>
         {
-            jobs.plan(&ApplyParams { force: true, ..apply }).await
+            deploy.params.force = true;
+            deployer.plan(&jobs, &deploy).await
         }
         plan => plan,
     };
     tasks.cancel();
     handle.close().await;
-    plan.map(|plan| ApplyPlan { notes, ..plan }).map_err(|error| {
+    plan.map(|plan| ApplyPlan { notes: [notes, plan.notes].concat(), ..plan }).map_err(|error| {
         let kind = match error {
-            ApplyError::PathConflict { .. } | ApplyError::DataOnOtherNode { .. } => {
-                FailureKind::Conflict
-            }
+            DeployError::Apply(
+                ApplyError::PathConflict { .. } | ApplyError::DataOnOtherNode { .. },
+            ) => FailureKind::Conflict,
             _ => FailureKind::Failed,
         };
         Failure::new(kind, error.to_string()).into()
@@ -118,19 +129,27 @@ async fn plan_from_store(session: &CliSession, request: ApplyRequest) -> Result<
 }
 
 /// Returns the plan for a new data directory, which creates everything.
-fn initial_plan(app: &App) -> ApplyPlan {
+fn initial_plan(request: &ApplyRequest) -> ApplyPlan {
+    let app = &request.apply.app;
     let row =
         |target, name: &String| PlanRow { target, name: name.clone(), change: PlanChange::Create };
     let services = app.services.keys().map(|name| row(PlanTarget::Service, name));
     let routes = app.routes.keys().map(|name| row(PlanTarget::Route, name));
     let subscriptions = app.subscriptions.keys().map(|name| row(PlanTarget::Subscription, name));
     let schedules = app.schedules.keys().map(|name| row(PlanTarget::Schedule, name));
+    let (secrets, unset): (Vec<_>, Vec<_>) = app.secrets.keys().partition(|name| {
+        request.secrets.contains_key(*name)
+            || matches!(app.secrets[*name], SecretSource::Generate { .. })
+    });
+    let configs =
+        request.configs.keys().map(|name| ValueRow::new(ValueKind::Config, name, None, 1));
+    let secrets = secrets.iter().map(|name| ValueRow::new(ValueKind::Secret, name, None, 1));
     ApplyPlan {
         app: app.name.clone(),
         rows: services.chain(routes).collect(),
         events: subscriptions.chain(schedules).collect(),
-        ignored_variables: Vec::new(),
-        restarted_at_ms: BTreeMap::new(),
-        notes: Vec::new(),
+        values: configs.chain(secrets).collect(),
+        notes: unset.iter().map(|name| format!("secret {name} has no value yet")).collect(),
+        ..ApplyPlan::default()
     }
 }

@@ -15,19 +15,21 @@ use synod_build::sources;
 use synod_build::watcher::FileWatcher;
 use synod_cli_session::{CliSession, manifest_file};
 use synod_client::AdminClient;
-use synod_jobs::{ApplyParams, Sources};
+use synod_document::CONTENT_BYTES_MAX;
+use synod_jobs::Sources;
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_spec::App;
 use synod_term::Tone;
 
-use super::{UpArgs, apply};
+use super::{AppliedApp, UpArgs, apply, read_request};
+use crate::source_file;
 use build_loop::BuildLoopDetector;
 use throttle::ReloadThrottle;
 
 /// The poll interval for an unreachable daemon.
 const DAEMON_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The contents of the manifest and its env files, by path.
+/// The contents of the manifest and the files that it refers to, by path.
 type ConfigContents = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
 /// The state of the files before the first build.
@@ -71,7 +73,8 @@ enum FileScan {
 }
 
 impl<'a> AppReloader<'a> {
-    /// Creates a reloader. Without `--watch`, it watches only services that set `watch`.
+    /// Creates a reloader. Without `--watch`, it watches only configurations, secrets and
+    /// services that set `watch`.
     pub(super) fn new(
         session: &'a CliSession,
         args: &'a UpArgs,
@@ -94,7 +97,7 @@ impl<'a> AppReloader<'a> {
             build_loop: BuildLoopDetector::default(),
         };
         let watched = reloader.watched_subset(&reloader.app);
-        if args.watch || !watched.services.is_empty() {
+        if args.watch || !watched.services.is_empty() || !reloader.config.is_empty() {
             reloader.watcher = FileWatcher::new()
                 .inspect_err(|error| session.terminal.info(&format!("warning: {error:#}")))
                 .ok();
@@ -212,24 +215,7 @@ impl<'a> AppReloader<'a> {
             Ok(app) => {
                 self.report_changes();
                 self.app = app.clone();
-                let watched = self.watched_subset(&app);
-                let (builds, sources) = Default::default();
-                let (orphan_after_ms, force, on_save) = (None, false, true);
-                let desired = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
-                match builds::AppLock::acquire(&watched, data_dir, terminal, interrupts).await {
-                    Ok(build_lock) => {
-                        apply(
-                            self.session,
-                            desired,
-                            &watched,
-                            build_lock,
-                            BuildPolicy::IfChanged,
-                            interrupts,
-                        )
-                        .await
-                    }
-                    Err(error) => Err(error),
-                }
+                self.apply_app(app, interrupts).await
             }
             Err(error) => Err(error),
         };
@@ -262,6 +248,15 @@ impl<'a> AppReloader<'a> {
             }
         }
         Ok(true)
+    }
+
+    async fn apply_app(&self, app: App, interrupts: &mut Interrupts) -> Result<AppliedApp> {
+        let CliSession { data_dir, terminal } = self.session;
+        let watched = self.watched_subset(&app);
+        let build_lock = builds::AppLock::acquire(&watched, data_dir, terminal, interrupts).await?;
+        let mut request = read_request(self.session, app)?;
+        request.apply.on_save = true;
+        apply(self.session, request, &watched, build_lock, BuildPolicy::IfChanged, interrupts).await
     }
 
     /// Waits until the daemon responds again. Returns `false` after Ctrl-C.
@@ -301,13 +296,15 @@ impl<'a> AppReloader<'a> {
     }
 }
 
-/// Reads the manifest and its env files.
+/// Reads the files of configurations and secrets and, with `--watch`, the manifest and its env files.
 fn read_config(args: &UpArgs, app: &App) -> ConfigContents {
+    let read = |path: &PathBuf| (path.clone(), source_file::read(path, CONTENT_BYTES_MAX).ok());
+    let versioned = app.config_and_secret_files().into_iter().map(read);
     if !args.watch {
-        return ConfigContents::new();
+        return versioned.collect();
     }
     let env_files = app.services.values().flat_map(|service| &service.env_files);
     let dotenv = app.path.with_file_name(".env");
     let paths: BTreeSet<&PathBuf> = env_files.chain([&app.path, &dotenv]).collect();
-    paths.into_iter().map(|path| (path.clone(), fs::read(path).ok())).collect()
+    paths.into_iter().map(|path| (path.clone(), fs::read(path).ok())).chain(versioned).collect()
 }

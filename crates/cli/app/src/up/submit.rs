@@ -52,8 +52,18 @@ async fn send_with_fallbacks(
         let Err(error) = response else { return response };
         let is_unknown_field =
             |field: &str| error.to_string().contains(&format!("unknown field `{field}`"));
-        // `format` is sent only for manifest features that version 0.1.0 lacks.
-        if is_unknown_field("format") {
+        if request.apply.app.has_configs_or_secrets() && is_unknown_to_daemon(&error) {
+            let message = "the running daemon is from an earlier release, which supports neither \
+                 `config` nor `secret`; nothing was changed. `synod daemon restart` finishes the \
+                 upgrade and keeps every instance running [SYN-0012]";
+            return Err(Failure::new(FailureKind::Failed, message).into());
+        } else if is_unknown_field("author") && request.author.is_some() {
+            request.author = None;
+        } else if is_unknown_field("message") && request.message.is_some() {
+            session.terminal.info("the running daemon keeps no releases, so --message is ignored");
+            request.message = None;
+        } else if is_unknown_field("format") {
+            // `format` is sent only for manifest features that version 0.1.0 lacks.
             let message = "the running daemon is from an earlier release, which supports neither `data` \
                  nor `update`; nothing was changed. `synod daemon restart` finishes the upgrade \
                  and keeps every instance running [SYN-0012]";
@@ -77,6 +87,12 @@ async fn send_with_fallbacks(
             return Err(error);
         }
     }
+}
+
+/// Returns whether the daemon could not decode a field or a reference of the request.
+fn is_unknown_to_daemon(error: &anyhow::Error) -> bool {
+    let message = error.to_string();
+    message.contains("unknown field `") || message.contains("unknown variant `")
 }
 
 /// Returns whether the manifest at `existing` is the manifest of `app` under another path, or no
