@@ -23,6 +23,11 @@ pub trait CallerEnvironment: Send + Sync {
     /// Whether the node still has the saved environment `old`.
     fn is_saved(&self, old: &CallerEnvRef) -> bool;
 
+    /// Whether the job of a service keeps its environment even if its instances are replaced.
+    fn keeps_environment(&self, _service: &str) -> bool {
+        false
+    }
+
     /// Saves the environment durably, so that jobs can refer to it. Idempotent.
     ///
     /// # Errors
@@ -48,6 +53,10 @@ pub(crate) fn choose_environment(
     caller: Option<&dyn CallerEnvironment>,
     changes_node: bool,
 ) -> Vec<String> {
+    if !changes_node && caller.is_some_and(|caller| caller.keeps_environment(&old.spec.name)) {
+        job.environment.clone_from(&old.environment);
+        return Vec::new();
+    }
     let identity = |job: &Job| (job.version.clone(), job.restart_nonce);
     let is_new = identity(old) != identity(job);
     let is_replaced = old.state != JobState::Run || is_new;
@@ -84,6 +93,7 @@ pub(crate) fn refresh_environment(
     old: &Job,
     caller: Option<&dyn CallerEnvironment>,
 ) -> Option<Job> {
+    let caller = caller.filter(|caller| !caller.keeps_environment(&old.spec.name));
     let Some(caller) = caller else { return job };
     let job = job.unwrap_or_else(|| old.clone());
     Some(Job { environment: Some(caller.reference().clone()), ..job })
