@@ -75,6 +75,23 @@ fn remove_secrets(app: &App, caller_env: &mut SuppliedEnvironment, terminal: &Te
     }
 }
 
+/// Returns only the variables of `.env` and the env files, for a rollback. Skips unreadable files,
+/// because the daemon needs only those that it has not saved.
+pub(crate) fn readable_files(app: &App, terminal: &Terminal) -> SuppliedEnvironment {
+    let mut files = from_process();
+    files.dotenv = read_dotenv(app, &files.environment).unwrap_or_default();
+    for service in app.services.values().filter(|service| !service.env_files.is_empty()) {
+        if let Ok(variables) = read_env_files(service, &files) {
+            files.env_files.insert(service.name.clone(), variables);
+        }
+    }
+    remove_secrets(app, &mut files, &terminal.into_quiet());
+    let names = referenced_variables(app);
+    files.dotenv.retain(|name, _| names.contains(name));
+    files.environment.clear();
+    files
+}
+
 fn from_process() -> SuppliedEnvironment {
     let to_utf8 = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))

@@ -18,6 +18,7 @@ pub mod ps;
 pub mod rehearse;
 pub mod relay;
 pub mod restart;
+pub mod rollback;
 pub mod sandbox;
 mod secret_sources;
 pub mod services;

@@ -172,7 +172,7 @@ pub(crate) async fn transition(
 
 /// Returns the digests of the current builds and sources. The restart records them, so that the
 /// next `synod up` does not replace the instances again.
-fn current_digests(session: &CliSession, app: &App) -> Option<RestartBody> {
+pub(crate) fn current_digests(session: &CliSession, app: &App) -> Option<RestartBody> {
     let builds = builds::digests(app).ok()?;
     Some(RestartBody { builds, sources: sources::find(app, &session.data_dir).sources })
 }

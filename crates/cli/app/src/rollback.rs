@@ -93,7 +93,7 @@ async fn request(
         plan: args.plan,
         force: args.force,
         programs: current_digests(session, &target),
-        files: Some(caller_env::readable_files(&target)),
+        files: Some(caller_env::readable_files(&target, &session.terminal)),
         author: session.author(),
         message: args.message.clone(),
     })

@@ -13,13 +13,13 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use synod_cli_app::{
-    check, console, daemon, down, exec, init, proxy, ps, rehearse, relay, restart, sandbox,
-    services, test, up, why,
+    check, console, daemon, down, exec, init, proxy, ps, rehearse, relay, restart, rollback,
+    sandbox, services, test, up, why,
 };
 use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, member, migrate, receipt, roster, server, snapshot,
 };
-use synod_cli_config::config;
+use synod_cli_config::{config, release};
 use synod_cli_data::{event, logs, projection, saga, subscription, top, trace};
 use synod_cli_session::CliSession;
 use synod_datadir::DataDir;
@@ -87,6 +87,10 @@ enum CliCommand {
     Check(LazyArgs<check::CheckArgs>),
     /// Read, change and roll back configurations
     Config(LazyArgs<config::ConfigArgs>),
+    /// List, show and compare releases
+    Release(LazyArgs<release::ReleaseArgs>),
+    /// Restore an earlier release of an app
+    Rollback(LazyArgs<rollback::RollbackArgs>),
     /// List read models, and rebuild them while they serve
     Projection(LazyArgs<projection::ProjectionArgs>),
     /// List services and their addresses
@@ -207,6 +211,8 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Restart(args) => restart::run(&session, &args),
         CliCommand::Stop(args) => restart::run_stop(&session, &args),
         CliCommand::Config(args) => config::run(&session, &args),
+        CliCommand::Release(args) => release::run(&session, &args),
+        CliCommand::Rollback(args) => rollback::run(&session, &args),
         CliCommand::Projection(args) => projection::run(&session, &args),
         CliCommand::Services(args) => services::run(&session, &args),
         CliCommand::Top(args) => top::run(&session, &args),

@@ -21,6 +21,11 @@ pub struct WaitArgs {
 impl WaitArgs {
     /// Returns a deadline that starts now, or `None` with `--no-wait`.
     pub fn deadline(&self) -> Option<CommandDeadline> {
-        (!self.no_wait).then(|| CommandDeadline::new(self.wait))
+        self.timeout().map(CommandDeadline::new)
+    }
+
+    /// Returns `None` with `--no-wait`.
+    pub fn timeout(&self) -> Option<Duration> {
+        (!self.no_wait).then_some(self.wait)
     }
 }

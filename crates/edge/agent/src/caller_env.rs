@@ -5,6 +5,7 @@
 //! the job refers to it by a random id. The values are kept in files that only this user can read.
 //! They never appear in the store, logs, responses or arguments.
 
+mod rollback;
 mod store;
 mod supplied_environment;
 
@@ -15,6 +16,7 @@ use std::path::Path;
 
 use synod_shim::{InstanceDirectory, MARK_VARIABLE};
 
+pub use rollback::{RollbackCaller, RollbackEnvironmentError};
 pub use store::{ApplyCaller, EnvironmentStore};
 pub use supplied_environment::{EnvReference, SuppliedEnvironment, references};
 

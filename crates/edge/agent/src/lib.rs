@@ -39,8 +39,8 @@ mod values;
 pub use agent::{Agent, AgentOptions, Error, GatewayProgress};
 pub use applied_files::latest_change_ms;
 pub use caller_env::{
-    ApplyCaller, EnvReference, EnvironmentStore, SuppliedEnvironment, instance_environment,
-    references,
+    ApplyCaller, EnvReference, EnvironmentStore, RollbackCaller, RollbackEnvironmentError,
+    SuppliedEnvironment, instance_environment, references,
 };
 pub use environment::{service_environment, service_urls, variable_name};
 pub use instance_command::instance_command;

@@ -14,6 +14,7 @@ mod daemon;
 mod events;
 mod health;
 mod problem;
+mod releases;
 mod sagas;
 mod services;
 mod subscriptions;
@@ -43,6 +44,7 @@ pub use events::{
 };
 pub use health::{CertificateExpiry, CheckedMember, ClusterHealth, DiskSpace, MemberHealthReport};
 pub use problem::ProblemDocument;
+pub use releases::{ReleaseDiffParams, ReleaseList, RollbackBody, RollbackResponse};
 pub use sagas::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
 pub use services::{RegistrationList, ServiceParams};
 pub use subscriptions::{

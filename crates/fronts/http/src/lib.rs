@@ -28,6 +28,8 @@ mod openapi;
 mod pending;
 mod projections;
 mod quota;
+mod releases;
+mod rollback;
 mod router;
 mod services;
 mod targets;

@@ -5,7 +5,8 @@ use synod_rest::{AccessPolicy, guarded, routes};
 
 use crate::api::AdminApi;
 use crate::{
-    apps, health, logs, metrics, pending, projections, quota, services, targets, traces, usage,
+    apps, health, logs, metrics, pending, projections, quota, releases, rollback, services,
+    targets, traces, usage,
 };
 
 /// Returns all routes, for requests that `policy` allows.
@@ -68,6 +69,18 @@ routes! {
             body::<synod_api::RestartBody>(), status(202);
         /// Stop a service
         stop_service: post "/v1/apps/{app}/services/{service}/stop" => apps::stop, status(202);
+    }
+    "releases" {
+        /// List an app's releases
+        ///
+        /// The app may be down.
+        list_releases: get "/v1/apps/{app}/releases" => releases::list;
+        /// Show a release with its manifest
+        show_release: get "/v1/apps/{app}/releases/{release}" => releases::show;
+        /// Compare a release with another one
+        diff_releases: get "/v1/apps/{app}/releases/{release}/diff" => releases::diff;
+        /// Restore the manifest and the configurations of an earlier release
+        roll_back: post "/v1/apps/{app}/rollback" => rollback::roll_back;
     }
     "projections" {
         /// List an app's read models

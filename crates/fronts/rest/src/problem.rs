@@ -2,6 +2,7 @@
 
 mod convert;
 mod deploy;
+mod releases;
 
 use std::collections::BTreeMap;
 
@@ -56,12 +57,14 @@ pub enum ProblemKind {
     MessageTaken,
     MethodNotAllowed,
     CannotRebuild,
+    CannotRollBack,
     NothingToSkip,
     OriginNotAllowed,
     OutcomeUnknown,
     PreconditionFailed,
     QuorumAtRisk,
     ConditionTooOld,
+    ReleaseNotFound,
     SagaNotFound,
     SagaConflict,
     SecretInUse,
@@ -183,6 +186,9 @@ impl ProblemKind {
             Self::CannotRebuild => {
                 (S::CONFLICT, "not-rebuilt", "The read model cannot be rebuilt now", None)
             }
+            Self::CannotRollBack => {
+                (S::CONFLICT, "cannot-roll-back", "The release cannot be restored", None)
+            }
             Self::NothingToSkip => {
                 (S::CONFLICT, "nothing-to-skip", "No such event blocks the subscription", None)
             }
@@ -200,6 +206,9 @@ impl ProblemKind {
             }
             Self::ConditionTooOld => {
                 (S::CONFLICT, "read-on", "Too many newer events to check the condition", None)
+            }
+            Self::ReleaseNotFound => {
+                (S::NOT_FOUND, "release-not-found", "There is no such release", None)
             }
             Self::SagaNotFound => (S::NOT_FOUND, "saga-not-found", "There is no such saga", None),
             Self::SagaConflict => {

@@ -231,6 +231,24 @@ impl Jobs {
         })
     }
 
+    /// Returns an app's record and its jobs, the last written first. Leaves out the jobs that are
+    /// being removed, and returns `None` if the app is down or being taken down.
+    ///
+    /// # Errors
+    /// Fails if the store fails or a value is unreadable.
+    pub async fn running_jobs(
+        &self,
+        app: &str,
+    ) -> Result<Option<(AppRecord, Vec<Job>)>, AppReadError> {
+        let state = self.read(app).await?.state;
+        let jobs = state.jobs.values().filter(|job| job.value.state != JobState::Remove);
+        let mut jobs: Vec<_> = jobs.collect();
+        jobs.sort_by_key(|job| std::cmp::Reverse(job.revision));
+        let jobs = jobs.into_iter().map(|job| (*job.value).clone()).collect();
+        let record = state.record.filter(|record| record.value.state == AppState::Run);
+        Ok(record.map(|record| ((*record.value).clone(), jobs)))
+    }
+
     /// Returns the revision at which the app's record last changed.
     ///
     /// # Errors

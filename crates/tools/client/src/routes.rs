@@ -8,6 +8,7 @@ mod cluster;
 mod config;
 mod daemon;
 mod events;
+mod releases;
 mod sagas;
 mod subscriptions;
 mod telemetry;

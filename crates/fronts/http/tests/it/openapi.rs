@@ -95,6 +95,11 @@ async fn apps(checker: &mut ContractChecker<'_>) {
         checker.call(&format!("GET /apps/shop{path}"), 200).await;
     }
     checker.call("GET /apps/nothing", 404).await;
+    for path in ["", "/1", "/1/diff?from=1"] {
+        checker.call(&format!("GET /apps/shop/releases{path}"), 200).await;
+    }
+    checker.call("GET /apps/shop/releases/99", 404).await;
+    checker.send("POST /apps/shop/rollback", json!({ "release": 1, "plan": true }), 200).await;
     let mut changed = checker.call("GET /apps/bank/manifest", 200).await;
     changed["app"]["services"]["list"]["instances"] = json!(2);
     checker.send("POST /plan", changed, 200).await;
