@@ -52,8 +52,7 @@ fn parse_literal(format: ConfigFormat, text: &str) -> Option<Node> {
     };
     let [node] = list.items() else { return None };
     let is_whole = match node.scalar() {
-        // In YAML, a lone indicator is a scalar only within brackets.
-        Some(scalar) => scalar.text == text && !matches!(text, "-" | "?"),
+        Some(scalar) => scalar.text == text && scalar.is_plain,
         None => text.starts_with(['[', '{']) && text.ends_with([']', '}']),
     };
     is_whole.then(|| node.clone())

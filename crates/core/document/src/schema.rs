@@ -39,8 +39,8 @@ fn compile(text: &str, format: ConfigFormat) -> Result<(Schemas, SchemaIndex), D
     let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
     // The default loader reads files. This one has no schemes.
     compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-    let added = compiler.add_resource(BASE_URL, root.to_json());
-    let message = match added.and_then(|()| compiler.compile(BASE_URL, &mut schemas)) {
+    compiler.add_resource(BASE_URL, root.to_json()).expect("the base URL is valid");
+    let message = match compiler.compile(BASE_URL, &mut schemas) {
         Ok(index) => return Ok((schemas, index)),
         Err(CompileError::ValidationError { src, .. }) => {
             return Err(locate_all(&src, &root, &[Layer::Schema]));

@@ -25,7 +25,7 @@ pub struct YamlNode {
     pub is_plain: bool,
     pub has_plain_key: bool,
     /// The position of a plain or quoted scalar, in characters after any byte order mark. `None`
-    /// for an empty value, and for a copy made by an alias.
+    /// for an empty value, and for a copy made by an alias. It includes the anchor and the tag.
     pub span: Option<Range<usize>>,
 }
 

@@ -27,12 +27,12 @@ pub(super) fn parse(text: &str) -> Result<Node, DocumentError> {
     let start = text.len() - strip_bom(text).len();
     let offsets: Vec<_> =
         (start..=text.len()).filter(|offset| text.is_char_boundary(*offset)).collect();
-    Ok(convert(root, &offsets))
+    Ok(convert(root, text, &offsets))
 }
 
 /// `offsets` has the byte offset of each character.
-fn convert(node: YamlNode, offsets: &[usize]) -> Node {
-    let child = |node| convert(node, offsets);
+fn convert(node: YamlNode, source: &str, offsets: &[usize]) -> Node {
+    let child = |node| convert(node, source, offsets);
     let is_plain = match node.tag.as_deref() {
         Some("!!str") => false,
         Some("!!bool" | "!!float" | "!!int") => node.text().and_then(typed_value).is_some(),
@@ -44,17 +44,51 @@ fn convert(node: YamlNode, offsets: &[usize]) -> Node {
             NodeKind::Map(entries.into_iter().map(|(key, node)| (key, child(node))).collect())
         }
         YamlValue::Null => NodeKind::plain("null", Some(Value::Null)),
-        YamlValue::Text(text) if is_plain && !text.contains('\n') => {
+        YamlValue::Text(text) if is_plain && is_plain_in_block(&text) => {
             NodeKind::plain(&text, typed_value(&text))
         }
         YamlValue::Text(text) => NodeKind::string(&text),
     };
-    let span = node.span.and_then(|span| Some(*offsets.get(span.start)?..*offsets.get(span.end)?));
+    let span = node.span.and_then(|span| {
+        let (start, end) = (*offsets.get(span.start)?, *offsets.get(span.end)?);
+        let scalar = skip_anchor_and_tag(source.get(start..end)?);
+        let start = end - scalar.len();
+        Some(start..start + scalar_size(scalar)?)
+    });
     Node {
         yaml_tag: node.tag,
         has_plain_key: node.has_plain_key,
         ..Node::new(kind, node.line, span)
     }
+}
+
+fn skip_anchor_and_tag(mut text: &str) -> &str {
+    while text.starts_with(['&', '!']) {
+        text = text.trim_start_matches(|next: char| !next.is_whitespace()).trim_start();
+    }
+    text
+}
+
+/// Returns the size of the scalar in a span. After quotes, the parser's span includes any comment.
+fn scalar_size(text: &str) -> Option<usize> {
+    let bytes = text.as_bytes();
+    let quote @ (b'"' | b'\'') = *bytes.first()? else { return Some(text.len()) };
+    let mut size = 1;
+    loop {
+        match (quote, bytes.get(size..)?) {
+            (b'"', [b'\\', ..]) | (b'\'', [b'\'', b'\'', ..]) => size += 2,
+            (_, [next, ..]) if *next == quote => return Some(size + 1),
+            _ => size += 1,
+        }
+    }
+}
+
+/// Returns whether a plain scalar, which may come from within brackets, is also one on its own line.
+fn is_plain_in_block(text: &str) -> bool {
+    !(text.contains('\n')
+        || text.starts_with(['|', '>'])
+        || text.ends_with(':')
+        || matches!(text, "-" | "?"))
 }
 
 pub(super) fn render(root: &Node) -> String {
@@ -80,7 +114,7 @@ fn write_node(node: &Node, indent: &str, out: &mut String) {
         write_node(item, &inner, out);
     }
     for (key, child) in node.entries() {
-        let key = if child.has_plain_key && !key.contains('\n') { key } else { &quote(key) };
+        let key = if child.has_plain_key && is_plain_in_block(key) { key } else { &quote(key) };
         *out += &format!("\n{indent}{key}:");
         write_node(child, &inner, out);
     }
