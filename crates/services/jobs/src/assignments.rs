@@ -59,6 +59,7 @@ impl Assignment {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "most changes are `Set`")]
 pub enum AssignmentChange {
     /// The instance was deleted, and must stop if it is running.
     Removed { app: String, id: String },
