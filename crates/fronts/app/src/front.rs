@@ -15,7 +15,7 @@ use synod_telemetry::TelemetrySource;
 
 use crate::events::batcher::PublishBatcher;
 use crate::events::fast_path;
-use crate::router::nested_routes;
+use crate::router::front_routes;
 use crate::scope::TokenIdentity;
 use crate::state::AppApi;
 
@@ -39,7 +39,7 @@ impl AppApi {
     /// request carries its telemetry source as an extension.
     #[must_use]
     pub fn front(&self, tokens: TokenRegistry, extra_routes: Router) -> AppFront {
-        let router = with_defaults(nested_routes("/v1", self).merge(extra_routes))
+        let router = with_defaults(front_routes(self).merge(extra_routes))
             .layer(from_fn_with_state((tokens.clone(), self.clone()), authenticate))
             .with_state(());
         AppFront { api: self.clone(), tokens, batcher: PublishBatcher::default(), router }

@@ -1,10 +1,11 @@
-//! The API that apps call at `$SYNOD_URL`: events, keys, subscriptions and sagas.
+//! The API that apps call at `$SYNOD_URL`: events, keys, subscriptions, sagas and configurations.
 //!
-//! The handlers are mounted twice. [`AppFront`] serves them at `/v1`, where the token identifies the app. The admin API
+//! Most handlers are mounted twice. [`AppFront`] serves them at `/v1`, where the token identifies the app. The admin API
 //! serves [`AppApi::admin_routes`], where the path does.
 //!
 //! These routes are hot. The entry points are not generic, so the handlers are compiled in this optimised crate.
 
+mod config;
 mod events;
 mod front;
 mod prefetch;
@@ -16,5 +17,5 @@ mod subscriptions;
 
 pub use front::AppFront;
 #[cfg(feature = "schema")]
-pub use router::operations;
+pub use router::{config_operations, operations};
 pub use state::{AppApi, WAITS_MAX};

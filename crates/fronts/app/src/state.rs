@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use synod_config::ConfigStore;
 use synod_events::{AppKeyspaces, Projections, Subscriptions};
 use synod_jobs::Jobs;
 use synod_rest::{Problem, ProblemKind};
@@ -10,6 +11,7 @@ use synod_store::Store;
 use synod_task::Tasks;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::config::feed::ConfigFeeds;
 use crate::prefetch::Prefetcher;
 
 /// The limit on concurrent blocking queries and streams. Each holds a watch or a thread and a few
@@ -30,6 +32,8 @@ struct AppApiState {
     tasks: Tasks,
     wait_permits: Arc<Semaphore>,
     prefetcher: Prefetcher,
+    configs: ConfigStore,
+    config_feeds: ConfigFeeds,
 }
 
 impl AppApi {
@@ -40,6 +44,7 @@ impl AppApi {
         jobs: Jobs,
         subscriptions: Subscriptions,
         sagas: Sagas,
+        configs: ConfigStore,
         tasks: Tasks,
     ) -> Self {
         let (wait_permits, prefetcher) =
@@ -53,6 +58,8 @@ impl AppApi {
                 tasks,
                 wait_permits,
                 prefetcher,
+                configs,
+                config_feeds: ConfigFeeds::new(),
             }),
         }
     }
@@ -78,6 +85,18 @@ impl AppApi {
 
     pub(crate) fn store(&self) -> &dyn Store {
         &*self.state.store
+    }
+
+    pub(crate) fn shared_store(&self) -> Arc<dyn Store> {
+        self.state.store.clone()
+    }
+
+    pub(crate) fn configs(&self) -> &ConfigStore {
+        &self.state.configs
+    }
+
+    pub(crate) fn config_feeds(&self) -> &ConfigFeeds {
+        &self.state.config_feeds
     }
 
     pub(crate) fn keyspaces(&self) -> &AppKeyspaces {

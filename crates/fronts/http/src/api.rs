@@ -85,6 +85,7 @@ impl AdminApi {
             deps.jobs.clone(),
             deps.subscriptions.clone(),
             deps.sagas.clone(),
+            deps.deployer.configs().clone(),
             tasks.clone(),
         );
         let (shutdown, is_exiting) = Default::default();

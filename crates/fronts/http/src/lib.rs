@@ -19,6 +19,7 @@ mod api;
 mod app_body;
 mod apps;
 mod cluster;
+mod config;
 mod front;
 mod health;
 mod logs;

@@ -69,8 +69,9 @@ fn document() -> OpenApiDocument {
 fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     let admin = [router::operations, cluster::operations, revision::operations, console];
     let mut all: Vec<_> = admin.iter().flat_map(|table| table(schemas)).collect();
-    for operation in synod_app::operations(schemas) {
-        all.push(operation.clone().nested("/v1/apps/{app}", "admin_"));
+    let shared = synod_app::operations(schemas);
+    all.extend(shared.iter().map(|operation| operation.clone().nested("/v1/apps/{app}", "admin_")));
+    for operation in shared.into_iter().chain(synod_app::config_operations(schemas)) {
         let mut app_operation = operation.nested("/v1", "");
         app_operation.set("servers", server("The app API, at `$SYNOD_URL`.", "http://127.0.0.1"));
         app_operation.set("security", json!([{ "instanceToken": [] }]));

@@ -5,7 +5,7 @@ use synod_rest::{AccessPolicy, guarded, routes};
 
 use crate::api::AdminApi;
 use crate::{
-    apps, health, logs, metrics, pending, projections, quota, releases, rollback, services,
+    apps, config, health, logs, metrics, pending, projections, quota, releases, rollback, services,
     targets, traces, usage,
 };
 
@@ -81,6 +81,18 @@ routes! {
         diff_releases: get "/v1/apps/{app}/releases/{release}/diff" => releases::diff;
         /// Restore the manifest and the configurations of an earlier release
         roll_back: post "/v1/apps/{app}/rollback" => rollback::roll_back;
+    }
+    "config" {
+        /// List an app's configurations, and the services that use each
+        list_configs: get "/v1/apps/{app}/config" => config::list;
+        /// Show a version of a configuration, with all its layers
+        show_config: get "/v1/apps/{app}/config/{config}" => config::show;
+        /// Replace one layer of a configuration
+        set_config: post "/v1/apps/{app}/config/{config}" => config::set;
+        /// List the versions of a configuration
+        show_config_history: get "/v1/apps/{app}/config/{config}/history" => config::history;
+        /// Copy an earlier version of a configuration into a new version
+        roll_back_config: post "/v1/apps/{app}/config/{config}/rollback" => config::rollback;
     }
     "projections" {
         /// List an app's read models

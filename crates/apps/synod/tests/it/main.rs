@@ -32,6 +32,7 @@ mod isolation;
 mod lab;
 mod lifecycle;
 mod listeners;
+mod live_config;
 mod local_cluster;
 mod member_discovery;
 mod migrate;

@@ -25,6 +25,9 @@ use contract::OpenApiContract;
 
 const BANK: &str = r#"
 app = "bank"
+[config.rates]
+format = "json"
+value = '{"loan":3}'
 [service.list]
 run = "list ${env.MODE:-fast}"
 data = "list"
@@ -61,6 +64,7 @@ async fn operations_match_openapi() {
     let mut checker = ContractChecker::new(&mut contract).await;
     apps(&mut checker).await;
     telemetry(&mut checker).await;
+    configs(&mut checker).await;
     cluster(&mut checker).await;
     checker.base = "/v1/apps/bank";
     app_routes(&mut checker).await;
@@ -73,6 +77,9 @@ async fn operations_match_openapi() {
     checker.switch_to_app_api();
     app_routes(&mut checker).await;
     checker.call("DELETE /events", 409).await;
+    for path in ["/config/rates", "/spring/rates/default", "/spring/rates/default/main"] {
+        checker.call(&format!("GET {path}"), 200).await;
+    }
 
     assert_eq!(contract.uncovered(), UNCOVERED.into(), "call each operation in this test");
 }
@@ -114,6 +121,20 @@ async fn apps(checker: &mut ContractChecker<'_>) {
     checker.call("POST /apps/shop/services/late/stop", 202).await;
     checker.call("POST /apps/shop/restart", 202).await;
     checker.call("DELETE /apps/shop", 202).await;
+}
+
+async fn configs(checker: &mut ContractChecker<'_>) {
+    let body = json!({ "text": "{}", "expected_version": 1 });
+    checker.send("POST /apps/bank/config/rates", body.clone(), 200).await;
+    checker.send("POST /apps/bank/config/rates", body, 409).await;
+    checker.send("POST /apps/bank/config/rates", json!({ "text": "{" }), 422).await;
+    checker.send("POST /apps/bank/config/rates/rollback", json!({}), 200).await;
+    for path in ["", "/rates", "/rates?version=2", "/rates/history"] {
+        checker.call(&format!("GET /apps/bank/config{path}"), 200).await;
+    }
+    for path in ["bank/config/rates?version=9", "bank/config/a%2Fb", "nothing/config"] {
+        checker.call(&format!("GET /apps/{path}"), 404).await;
+    }
 }
 
 async fn telemetry(checker: &mut ContractChecker<'_>) {
@@ -272,7 +293,10 @@ impl<'a> ContractChecker<'a> {
         let mut checker =
             Self { contract, fixture, base: "/v1", token: SECRET.into(), app_front: None };
         let caller_env = json!({ "environment": { "MODE": "slow" } });
-        let apply = json!({ "format": 2, "app": app_json(BANK), "surroundings": caller_env });
+        let configs = json!({ "rates": { "format": "json", "base": r#"{"loan":3}"# } });
+        let apply = json!({
+            "format": 4, "app": app_json(BANK), "surroundings": caller_env, "configs": configs,
+        });
         checker.send("POST /apply", apply, 200).await;
         checker
     }

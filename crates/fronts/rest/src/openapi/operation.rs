@@ -155,6 +155,12 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
+    /// Adds `If-None-Match` and a `304 Not Modified` response.
+    pub fn not_modified(mut self) -> Self {
+        self.response(304);
+        self.header("If-None-Match", "The ETags of the responses that the client already has.")
+    }
+
     /// Adds the responses for a finished and an unfinished saga.
     pub fn saga(mut self) -> Self {
         for (status, description) in
@@ -225,10 +231,14 @@ fn path_parameters(path: &str) -> Vec<Value> {
     let parameter = |name| {
         let (kind, description) = match name {
             "app" => ("string", "The app's name."),
+            "application" => ("string", "Names of configurations, separated by commas."),
+            "config" => ("string", "The configuration's name in the app's manifest."),
             "decision" => ("string", "The action to take."),
             "key" => ("string", "The key's name. It may contain slashes."),
+            "label" => ("string", "`main` or `master`: the current version."),
             "member" => ("string", "The member's id, in hexadecimal."),
             "position" => ("integer", "The event's position."),
+            "profiles" => ("string", "Names of profiles, separated by commas."),
             "saga" => ("string", "The saga's id; to start a saga, its name in the manifest."),
             "service" => ("string", "The service's name."),
             "stream" => ("string", "The stream's name, which is the `subject` of its events."),

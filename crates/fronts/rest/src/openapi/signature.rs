@@ -21,6 +21,7 @@ pub trait OperationPart {
 
 // The route's path already describes these.
 impl OperationPart for AppName {}
+impl<T> OperationPart for axum::Extension<T> {}
 impl<T> OperationPart for Path<T> {}
 impl OperationPart for ServiceName {}
 impl<T> OperationPart for State<T> {}
