@@ -15,6 +15,8 @@ use synod_term::{Exit, OutputFormat, Terminal, Tone, format_time_ms};
 use crate::cause_json::cause_to_json;
 use crate::ps;
 
+const NOTHING_RUNNING: &str = "nothing is running; `synod up FILE` starts an app";
+
 /// Diagnose a problem and suggest a fix.
 ///
 /// Follows a symptom to its cause: from a URL to the service behind it, from a waiting service to
@@ -44,19 +46,20 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
     let subject = args.subject.as_deref();
     if let Some(trace) = subject.and_then(trace_id) {
         let causes = why::diagnose_trace(&client, &reader, &trace).await?;
-        return print_causes(terminal, args.output, &causes, &trace);
+        return print_causes(terminal, args.output, &causes, Some(&trace));
     }
     let is_running = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     if !matches!(is_running, Ok(true)) {
         let mut causes = why::diagnose_offline(data_dir, subject).await?;
         causes.extend(stalled::disk::full(data_dir));
         if is_running.is_ok() && offline::apps(data_dir.path())?.is_empty() {
-            terminal.info("nothing is running; `synod up FILE` starts an app");
-            return print_causes(terminal, args.output, &causes, "everything that runs");
+            terminal.info(NOTHING_RUNNING);
+            return print_causes(terminal, args.output, &causes, None);
         }
         causes.insert(0, why::no_daemon(is_running.err()));
-        return print_causes(terminal, args.output, &causes, "the daemon");
+        return print_causes(terminal, args.output, &causes, None);
     }
+    let mut examined = subject;
     let causes = match subject {
         Some(url) if url.contains("://") => why::diagnose_url(&client, &reader, url).await?,
         Some(arg) => {
@@ -66,20 +69,23 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
         None => {
             let apps = client.apps(None).await?;
             if apps.is_empty() {
-                terminal.info("nothing is running; `synod up FILE` starts an app");
+                terminal.info(NOTHING_RUNNING);
+            } else {
+                examined = Some("everything that runs");
             }
             why::diagnose_all(&client, &reader, &apps).await?
         }
     };
     let causes: Vec<_> = stalled::disk::full(data_dir).into_iter().chain(causes).collect();
-    print_causes(terminal, args.output, &causes, subject.unwrap_or("everything that runs"))
+    print_causes(terminal, args.output, &causes, examined)
 }
 
+/// Prints the causes or, if there are none, that `subject` is healthy.
 fn print_causes(
     terminal: &Terminal,
     output: OutputFormat,
     causes: &[Cause],
-    subject: &str,
+    subject: Option<&str>,
 ) -> Result<Exit> {
     if output == OutputFormat::Json {
         terminal.print(&serde_json::to_string_pretty(
@@ -87,7 +93,7 @@ fn print_causes(
         )?)?;
         return Ok(Exit::Success);
     }
-    if causes.is_empty() {
+    if let Some(subject) = subject.filter(|_| causes.is_empty()) {
         terminal.print(&format!("{} is healthy", printable(subject, false)))?;
     }
     let terminal = terminal.for_stdout();

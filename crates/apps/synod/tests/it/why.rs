@@ -54,6 +54,20 @@ fn why(home: &TestHome, args: &[&str]) -> Vec<Value> {
 }
 
 #[test]
+fn reports_no_health_when_nothing_runs() {
+    let home = TestHome::new();
+    let check = || {
+        let output = home.run(["why"]);
+        output.expect_stderr("nothing is running");
+        assert_eq!(output.stdout(), "");
+        assert!(why(&home, &[]).is_empty());
+    };
+    check();
+    home.run(["daemon", "start"]).expect_code(0);
+    check();
+}
+
+#[test]
 fn diagnoses_services_urls_and_traces() {
     let home = TestHome::new();
     let manifest = home.manifest("app.toml", SHOP_APP);
