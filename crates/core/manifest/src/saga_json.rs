@@ -40,7 +40,7 @@ fn outline<'a>(app: &'a App, placeholder: &'a TomlNode) -> ManifestOutline<'a> {
     });
     let routes = app.routes.keys().map(String::as_str).collect();
     let sagas = app.sagas.keys().map(String::as_str).collect();
-    ManifestOutline { services: services.collect(), routes, sagas }
+    ManifestOutline { services: services.collect(), routes, sagas, ..ManifestOutline::default() }
 }
 
 fn json_to_node(json: &Json, path: String) -> TomlNode {

@@ -120,13 +120,13 @@ run = ["sh", "-c", "echo other >> ran"]
 }
 
 /// Spawns a foreground `up` that writes its stderr to a file.
-fn spawn_up(home: &TestHome, args: &[&str]) -> Child {
+pub(crate) fn spawn_up(home: &TestHome, args: &[&str]) -> Child {
     let stderr = fs::File::create(home.path("up.log")).expect("a file");
     let mut command = home.command(["up"].iter().chain(args));
     command.stdout(Stdio::null()).stderr(stderr).spawn().expect("run synod")
 }
 
-fn wait_for_stderr(home: &TestHome, needle: &str, times: usize) {
+pub(crate) fn wait_for_stderr(home: &TestHome, needle: &str, times: usize) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let stderr = fs::read_to_string(home.path("up.log")).unwrap_or_default();

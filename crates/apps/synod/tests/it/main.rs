@@ -10,6 +10,7 @@ mod cluster;
 mod completion;
 mod concurrent_commands;
 mod config_commands;
+mod config_sources;
 mod console;
 mod current_app;
 mod data_plane;

@@ -181,3 +181,71 @@ impl HasRepr for Reload {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use serde_json::{Value, json};
+    use synod_manifest::{ManifestOptions, parse};
+
+    use super::*;
+    use crate::format::service::required_format;
+
+    #[track_caller]
+    fn check<T: HasRepr + PartialEq + std::fmt::Debug>(value: &T, golden: Value) {
+        assert_eq!(serde_json::to_value(value.to_repr()).unwrap(), golden);
+        assert_eq!(T::from_repr(serde_json::from_value(golden).unwrap()), *value);
+    }
+
+    #[test]
+    fn format_4_is_stable_and_needed_only_where_used() {
+        let text = r#"
+            app = "shop"
+            config.a = { file = "a.yaml", schema = "s", profiles.p = "p", active = "p" }
+            config.b.from = "other/b"
+            config.c.value = "x"
+            secret = { a = {}, b.env = "B", c.file = "c", d.generate = "8B" }
+            service.plain.run = "x"
+            [service.api]
+            run = "x"
+            env.X = "${config.a.k}${secret.a}"
+            files = { a = "config.a", b = "secret.b.previous" }
+        "#;
+        let app = parse(text, Path::new("/app.toml"), &ManifestOptions::default()).unwrap();
+        let api = &app.services["api"];
+        assert_eq!((required_format(api), required_format(&app.services["plain"])), (4, 1));
+        let configs = json!({
+            "a": {"source": {"file": "/a.yaml"}, "format": "yaml", "schema": "/s",
+                  "profiles": {"p": "/p"}, "active": ["p"]},
+            "b": {"source": {"from": {"app": "other", "name": "b"}}, "format": "text"},
+            "c": {"source": {"value": "x"}, "format": "text"},
+        });
+        check(&app.configs, configs);
+        let secrets = json!({
+            "a": "command", "b": {"env": "B"}, "c": {"file": "/c"}, "d": {"generate": {"bytes": 8}},
+        });
+        check(&app.secrets, secrets);
+        let segments = json!([
+            {"config": {"name": "a", "key": "k"}}, {"secret": {"name": "a", "previous": false}},
+        ]);
+        check(&api.env["X"].segments, segments);
+        let files = json!({"a": {"config": "a"}, "b": {"secret": {"name": "b", "previous": true}}});
+        check(&api.files, files);
+        let http = Reload::Http { port: "web".into(), path: "/".into() };
+        let reloads = json!([{"http": {"port": "web", "path": "/"}}, "none", {"signal": "HUP"}]);
+        check(&vec![http, Reload::None, Reload::Signal("HUP".into())], reloads);
+    }
+
+    #[test]
+    fn bindings_are_stable() {
+        let config = ConfigBinding { app: "shop".into(), name: "b".into(), version: 3 };
+        let secret = SecretBinding { version: 2, previous: Some(1) };
+        let (configs, secrets) = ([("a".into(), config)].into(), [("s".into(), secret)].into());
+        let golden = json!({
+            "configs": {"a": {"app": "shop", "name": "b", "version": 3}},
+            "secrets": {"s": {"version": 2, "previous": 1}},
+        });
+        check(&Bindings { configs, secrets }, golden);
+    }
+}
