@@ -1,14 +1,12 @@
 //! Handlers that list, show and compare releases.
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::{FromRequestParts, Path, State};
+use http::request::Parts;
 use synod_api::{ReleaseDiffParams, ReleaseList};
 use synod_releases::{Release, ReleaseDiff, ReleaseError};
 use synod_rest::{AppName, Json, Problem, ProblemKind, QueryParams, check_name, path_problem};
 
 use crate::api::AdminApi;
-
-type ReleasePath = Result<Path<(String, u64)>, PathRejection>;
 
 pub(crate) async fn list(
     State(api): State<AdminApi>,
@@ -19,29 +17,39 @@ pub(crate) async fn list(
 
 pub(crate) async fn show(
     State(api): State<AdminApi>,
-    path: ReleasePath,
+    ReleasePath(app, number): ReleasePath,
 ) -> Result<Json<Release>, Problem> {
-    Ok(Json(load(&api, path).await?))
+    Ok(Json(api.deployer().releases().get(&app, Some(number)).await?))
 }
 
 pub(crate) async fn diff(
     State(api): State<AdminApi>,
-    path: ReleasePath,
+    ReleasePath(app, number): ReleasePath,
     QueryParams(params): QueryParams<ReleaseDiffParams>,
 ) -> Result<Json<ReleaseDiff>, Problem> {
-    let to = load(&api, path).await?;
-    let app = &to.manifest.app.name;
-    let from = match (params.from, to.summary.number) {
+    let to = api.deployer().releases().get(&app, Some(number)).await?;
+    let from = match (params.from, number) {
         (Some(from), _) => from,
-        (None, ..=1) => return Err(ReleaseError::NoEarlierRelease { app: app.clone() }.into()),
+        (None, ..=1) => return Err(ReleaseError::NoEarlierRelease { app }.into()),
         (None, number) => number - 1,
     };
-    let from = api.deployer().releases().get(app, Some(from)).await?;
+    let from = api.deployer().releases().get(&app, Some(from)).await?;
     Ok(Json(ReleaseDiff::load(&from, &to, api.deployer().configs()).await?))
 }
 
-async fn load(api: &AdminApi, path: ReleasePath) -> Result<Release, Problem> {
-    let Path((app, number)) = path.map_err(path_problem)?;
-    check_name("app", &app, ProblemKind::AppNotFound)?;
-    Ok(api.deployer().releases().get(&app, Some(number)).await?)
+/// The app and the release number in a request's path.
+pub(crate) struct ReleasePath(String, u64);
+
+#[cfg(test)]
+impl synod_rest::openapi::OperationPart for ReleasePath {}
+
+impl<S: Send + Sync> FromRequestParts<S> for ReleasePath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let path = Path::<(String, u64)>::from_request_parts(parts, state).await;
+        let Path((app, number)) = path.map_err(path_problem)?;
+        check_name("app", &app, ProblemKind::AppNotFound)?;
+        Ok(Self(app, number))
+    }
 }

@@ -46,6 +46,7 @@ mod process_cluster;
 mod rebuilding;
 mod rehearse;
 mod released;
+mod releases;
 mod reloading;
 mod repeated_restores;
 mod resources;

@@ -240,6 +240,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
             "position" => ("integer", "The event's position."),
             "profiles" => ("string", "Names of profiles, separated by commas."),
             "saga" => ("string", "The saga's id; to start a saga, its name in the manifest."),
+            "release" => ("integer", "The release's number."),
             "service" => ("string", "The service's name."),
             "stream" => ("string", "The stream's name, which is the `subject` of its events."),
             "subscription" => ("string", "The subscription's name."),
