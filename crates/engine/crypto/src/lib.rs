@@ -21,6 +21,7 @@
 
 mod authority;
 mod certificate_files;
+mod cipher;
 mod credentials;
 pub mod ed25519;
 mod error;
@@ -38,6 +39,7 @@ mod trust;
 mod validity;
 
 pub use authority::ClusterCa;
+pub use cipher::{CipherKey, decrypt, encrypt};
 pub use credentials::member_tls::{member_client_config, member_server_config};
 pub use credentials::{MemberCredentials, MemberKey};
 pub use error::Error;
