@@ -149,3 +149,74 @@ fn check_service_exists(app: &App, service: &str, referrer: &str) -> Result<(), 
     }
     Err(format!("{referrer} {service:?}, which is not a service of the app"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use serde_json::json;
+    use synod_api::AppliedManifest;
+    use synod_spec::{FileSource, Reload, SecretSource, Service};
+
+    use super::*;
+
+    fn body() -> ApplyBody {
+        let text = r#"
+            app = "shop"
+            config.prices.value = "1"
+            secret.db.env = "PASSWORD"
+            [service.web]
+            run = "./web"
+            ports = { http = "auto" }
+            env = { DB = "${secret.db}", MODE = "${env.MODE:-dev}" }
+            files = { prices = "config.prices" }
+        "#;
+        let app = synod_manifest::parse(text, Path::new("/srv/app.toml"), &Default::default());
+        let app = &json!(AppliedManifest { app: app.unwrap() })["app"];
+        let variables = json!({ "PASSWORD": "hidden", "MODE": "prod" });
+        let environment = json!({ "environment": variables, "dotenv": variables });
+        serde_json::from_value(json!({ "app": app, "surroundings": environment })).unwrap()
+    }
+
+    #[test]
+    fn secret_sources_are_removed_from_the_environment() {
+        let (_, environment) = validate(body(), &SuppliedEnvironment::default()).unwrap();
+        let saved = json!(environment).to_string();
+        assert!(saved.contains("prod") && !saved.contains("hidden"), "{saved}");
+    }
+
+    #[test]
+    fn invalid_uses_of_values_are_refused() {
+        let check = |expected: &str, edit: &dyn Fn(&mut ApplyBody)| {
+            let mut body = body();
+            edit(&mut body);
+            let problem = validate(body, &SuppliedEnvironment::default()).unwrap_err();
+            assert!(problem.detail.contains(expected), "{problem:?}");
+        };
+        check("declares no config", &|body| body.app.configs.clear());
+        check("declares no secret", &|body| body.app.secrets.clear());
+        check("`secrets` has", &|body| body.secrets.extend([("x".into(), Default::default())]));
+        for (expected, name, source) in [
+            ("valid secret name", "a/b", SecretSource::Command),
+            ("8 to 1024 bytes", "db", SecretSource::Generate { bytes: u32::MAX }),
+            ("source of a secret", "db", SecretSource::Env("MODE".into())),
+        ] {
+            check(expected, &|body| body.app.secrets.extend([(name.into(), source.clone())]));
+        }
+        let check = |expected, edit: &dyn Fn(&mut Service)| {
+            check(expected, &|body| body.app.services.values_mut().for_each(edit));
+        };
+        for (expected, name) in
+            [("file name", "../x"), ("file name", "/x"), ("directory", "prices/x")]
+        {
+            check(expected, &|web| {
+                web.files.extend([(name.into(), FileSource::Config("prices".into()))])
+            });
+        }
+        let http = |port: &str, path: &str| Reload::Http { port: port.into(), path: path.into() };
+        check("visible to all users", &|web| web.run.push(web.env["DB"].clone()));
+        check("cannot send", &|web| web.reload = Reload::Signal("KILL".into()));
+        check("unknown port", &|web| web.reload = http("admin", "/"));
+        check("invalid path", &|web| web.reload = http("http", "/a b"));
+    }
+}

@@ -103,7 +103,7 @@ mod tests {
     fn head_matches_golden_bytes() {
         let key = head_key("shop", "prices");
         assert_eq!(key, "configs/shop/prices");
-        let golden = r#"GOLDEN"#;
+        let golden = r#"{"number":7,"sources":{"active profiles":"24c9e0f7e19bb3c89b94582ab6bf7ce5","base":"e5777fd306f4804b15169781c591280e","profile prod":"e630c33d20ff59547363dfbf5514ad69","schema":"6218ce20343aff200cffbcb0cd9ca06c"}}"#;
         check(&key, &HeadRecord { number: 7, sources: crate::source::digests(&content()) }, golden);
     }
 }
