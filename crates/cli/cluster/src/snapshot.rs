@@ -1,5 +1,6 @@
 //! `synod snapshot`: backs up the store, and restores a backup as a new cluster.
 
+mod keys;
 mod save;
 
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPED, RestoreError};
 use synod_operation::{Failure, FailureKind};
+use synod_secrets::{BackupSecrets, RootKeys};
 use synod_server::restored::{mark_sagas_restored, revisions_to_skip};
 use synod_server::{authority_file, issue_certificate, save_name};
 use synod_term::{Exit, OutputFormat, Table};
@@ -44,6 +46,9 @@ enum SnapshotCommand {
         /// The file to write, or - for standard output; an existing file is replaced only when the
         /// new one is complete
         file: PathBuf,
+        /// Add the data directory's root key, so that anyone with the file can decrypt its secrets
+        #[arg(long)]
+        with_key: bool,
     },
     /// Verify a snapshot file and summarize its content
     Status {
@@ -81,6 +86,10 @@ struct RestoreArgs {
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
 
+    /// Take the root key for the backup's secrets from this file of `synod secret key export`
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+
     /// Advance revisions and event positions by this count, and mark earlier revisions as compacted
     ///
     /// The count must exceed the revisions that the old cluster made after the snapshot. Its
@@ -98,33 +107,37 @@ pub fn run(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
     match &args.command {
-        SnapshotCommand::Save { file } => {
+        SnapshotCommand::Save { file, with_key } => {
             let client = args.endpoint.client(session)?;
-            save::run(session, &client, file).await
+            save::run(session, &client, file, with_key.then(|| session.data_dir.path())).await
         }
         SnapshotCommand::Status { file, output } => status(session, file, *output),
         SnapshotCommand::Restore(args) => restore(session, args),
     }
 }
 
-fn open_backup(file: &Path) -> Result<Backup> {
-    synod_member::read_backup(file)
-        .with_context(|| format!("{} is not a valid backup", file.display()))
+fn open_backup(file: &Path) -> Result<(Backup, RootKeys)> {
+    keys::read_backup(file).with_context(|| format!("{} is not a valid backup", file.display()))
 }
 
 fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exit> {
-    let backup = open_backup(file)?;
+    let (mut backup, keys) = open_backup(file)?;
+    let secrets = BackupSecrets::read(backup.state_mut())?;
+    let (root_keys, has_keys) = (secrets.root_keys(), secrets.unreadable(&keys).is_empty());
     if output == OutputFormat::Json {
         let keyspaces = backup.keyspaces().map(|(name, stats)| {
             json!({ "name": name, "revision": stats.revision.get(), "keys": stats.keys })
         });
-        let value = json!({
+        let mut value = json!({
             "cluster_id": backup.cluster().to_string(),
             "entry": backup.position().index.get(),
             "bytes": backup.file_len(),
             "digest": backup.digest().to_string(),
             "keyspaces": keyspaces.collect::<Vec<_>>(),
         });
+        if !root_keys.is_empty() {
+            value["root_keys"] = json!({ "ids": root_keys, "included": has_keys });
+        }
         session.terminal.print(&serde_json::to_string_pretty(&value)?)?;
         return Ok(Exit::Success);
     }
@@ -142,6 +155,10 @@ fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exi
         backup.cluster(),
         backup.position().index
     ));
+    if !root_keys.is_empty() {
+        let (ids, verb) = (root_keys.join(", "), if has_keys { "includes" } else { "lacks" });
+        session.terminal.info(&format!("its secrets need root key {ids}, which the file {verb}"));
+    }
     let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
     session.terminal.print(&lines.join("\n"))?;
     Ok(Exit::Success)
@@ -149,7 +166,12 @@ fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exi
 
 fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     let authority = args.authority.as_deref().map(read_authority).transpose()?;
-    let mut backup = open_backup(&args.file)?;
+    let (mut backup, mut root_keys) = open_backup(&args.file)?;
+    let secrets = BackupSecrets::read(backup.state_mut())?;
+    secrets.mark_restored(backup.state_mut())?;
+    if let Some(file) = &args.key_file {
+        root_keys.merge(&keys::read_key_file(file, &secrets)?);
+    }
     let invalid_cluster = |error: InitialClusterError| {
         Failure::new(
             FailureKind::Usage,
@@ -158,7 +180,7 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     };
     let listed = InitialCluster::parse(&args.initial_cluster_token, &args.initial_cluster);
     let members = listed.map_err(invalid_cluster)?.members().count();
-    let warnings = prepare(&mut backup, args.skip_revisions, members)?;
+    let mut warnings = prepare(&mut backup, args.skip_revisions, members)?;
     // The digest distinguishes the new cluster from the old one, even with the same members. It
     // also keeps members that were restored from different backups apart.
     let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
@@ -168,6 +190,7 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     session.data_dir.create()?;
     let store = session.data_dir.store();
     reject_leftovers(&session.data_dir, authority.is_some())?;
+    warnings.extend(keys::install(&root_keys, session.data_dir.path(), &secrets)?);
     // Write the certificate first. Without it, the store would start and not authenticate its
     // peers.
     if let Some(authority) = &authority {

@@ -13,22 +13,41 @@ use synod_api::WITHOUT_QUORUM_HEADER;
 use synod_cli_session::CliSession;
 use synod_client::AdminClient;
 use synod_operation::{Failure, FailureKind, kind_of};
+use synod_secrets::RootKeyScanner;
 use synod_term::Exit;
+
+use super::keys;
 
 #[derive(Debug)]
 struct SavedBackup {
     bytes: u64,
     /// The end of the member's log, if the backup was taken without a quorum.
     log_end: Option<String>,
+    /// The id of the root key that the backup's secrets need.
+    root_key: Option<String>,
 }
 
-pub(super) async fn run(session: &CliSession, client: &AdminClient, path: &Path) -> Result<Exit> {
-    let (SavedBackup { bytes, log_end }, destination) = if path == Path::new("-") {
-        (to_stdout(session, client).await?, "to standard output".to_owned())
+/// Saves a backup, with the root keys of the data directory `key_dir` if it is given.
+pub(super) async fn run(
+    session: &CliSession,
+    client: &AdminClient,
+    path: &Path,
+    key_dir: Option<&Path>,
+) -> Result<Exit> {
+    let (SavedBackup { bytes, log_end, root_key }, destination) = if path == Path::new("-") {
+        (to_stdout(session, client, key_dir).await?, "to standard output".to_owned())
     } else {
-        (to_file(client, path).await?, format!("to {}", path.display()))
+        (to_file(client, path, key_dir).await?, format!("to {}", path.display()))
     };
     session.terminal.info(&format!("saved {bytes} bytes {destination}"));
+    match (root_key, key_dir) {
+        (Some(id), None) => session.terminal.error(&format!(
+            "warning: this backup lacks root key {id}, which its secrets need; keep a copy from \
+             `synod secret key export FILE`, or save with --with-key"
+        )),
+        (Some(_), Some(_)) => session.terminal.info("it includes the root key, so keep it secret"),
+        (None, _) => {}
+    }
     if let Some(log_end) = log_end {
         session.terminal.error(&format!(
             "WARNING: no quorum responded, so this backup holds only one member's state: its \
@@ -40,7 +59,11 @@ pub(super) async fn run(session: &CliSession, client: &AdminClient, path: &Path)
     Ok(Exit::Success)
 }
 
-async fn to_stdout(session: &CliSession, client: &AdminClient) -> Result<SavedBackup> {
+async fn to_stdout(
+    session: &CliSession,
+    client: &AdminClient,
+    key_dir: Option<&Path>,
+) -> Result<SavedBackup> {
     if session.terminal.stdout_is_terminal() {
         let message =
             "cannot write a backup to a terminal; redirect standard output, or name a file";
@@ -53,12 +76,13 @@ async fn to_stdout(session: &CliSession, client: &AdminClient) -> Result<SavedBa
         let message = format!("the backup is incomplete: cannot write to standard output: {error}");
         anyhow::Error::from(Failure::new(FailureKind::Failed, message))
     };
-    let saved = copy_body(response, |bytes| out.write_all(bytes).map_err(write_error)).await?;
+    let saved =
+        copy_body(response, key_dir, |bytes| out.write_all(bytes).map_err(write_error)).await?;
     out.flush().map_err(write_error)?;
     Ok(saved)
 }
 
-async fn to_file(client: &AdminClient, path: &Path) -> Result<SavedBackup> {
+async fn to_file(client: &AdminClient, path: &Path, key_dir: Option<&Path>) -> Result<SavedBackup> {
     let directory = match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
@@ -79,7 +103,7 @@ async fn to_file(client: &AdminClient, path: &Path) -> Result<SavedBackup> {
     let temp_file = path.with_file_name(temp_file);
     // In a container, an earlier command that was killed may have had the same pid.
     let _ = std::fs::remove_file(&temp_file);
-    let renamed = write_file(response, &temp_file).await.and_then(|saved| {
+    let renamed = write_file(response, &temp_file, key_dir).await.and_then(|saved| {
         std::fs::rename(&temp_file, path)
             .with_context(|| format!("cannot write {}", path.display()))?;
         Ok(saved)
@@ -111,13 +135,18 @@ async fn request_snapshot(client: &AdminClient) -> Result<Response<Incoming>> {
 }
 
 /// Writes the response to a file that only its owner can read, since the store may hold secrets.
-async fn write_file(response: Response<Incoming>, path: &Path) -> Result<SavedBackup> {
+async fn write_file(
+    response: Response<Incoming>,
+    path: &Path,
+    key_dir: Option<&Path>,
+) -> Result<SavedBackup> {
     let write_error = || format!("cannot write {}", path.display());
     let mut options = File::options();
     options.write(true).create_new(true).mode(0o600);
     let mut file = options.open(path).with_context(write_error)?;
     let saved =
-        copy_body(response, |bytes| file.write_all(bytes).with_context(write_error)).await?;
+        copy_body(response, key_dir, |bytes| file.write_all(bytes).with_context(write_error))
+            .await?;
     file.sync_all().with_context(write_error)?;
     Ok(saved)
 }
@@ -125,11 +154,13 @@ async fn write_file(response: Response<Incoming>, path: &Path) -> Result<SavedBa
 /// Streams the body to `write`. HTTP framing detects a truncated response.
 async fn copy_body(
     response: Response<Incoming>,
+    key_dir: Option<&Path>,
     mut write: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<SavedBackup> {
     let log_end = response.headers().get(WITHOUT_QUORUM_HEADER);
     let log_end = log_end.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     let (mut body, mut bytes) = (response.into_body(), 0);
+    let mut scanner = RootKeyScanner::default();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             let message = format!(
@@ -140,10 +171,18 @@ async fn copy_body(
         })?;
         if let Ok(data) = frame.into_data() {
             write(&data)?;
+            scanner.push(&data);
             bytes += data.len() as u64;
         }
     }
-    Ok(SavedBackup { bytes, log_end })
+    let root_key = scanner.finish();
+    // Read the keys last, so that they include one from a rotation during the download.
+    if let Some((id, key_dir)) = root_key.as_ref().zip(key_dir) {
+        let trailer = keys::trailer(key_dir, id)?;
+        write(&trailer)?;
+        bytes += trailer.len() as u64;
+    }
+    Ok(SavedBackup { bytes, log_end, root_key })
 }
 
 #[cfg(test)]
@@ -171,10 +210,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("backup");
         let client = AdminClient::from_url(&url, None).unwrap();
-        assert_eq!(to_file(&client, &file).await.unwrap().bytes, 4);
+        assert_eq!(to_file(&client, &file, None).await.unwrap().bytes, 4);
         assert_eq!(std::fs::read(file).unwrap(), b"data");
         member.await.unwrap();
-        let error = to_file(&client, &directory.path().join("missing/backup")).await.unwrap_err();
+        let error =
+            to_file(&client, &directory.path().join("missing/backup"), None).await.unwrap_err();
         assert!(error.to_string().contains("missing not found; create it first"), "{error}");
     }
 
@@ -193,8 +233,9 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let file = directory.path().join("backup");
             std::fs::write(&file, "older").unwrap();
-            let error =
-                to_file(&AdminClient::from_url(&url, None).unwrap(), &file).await.unwrap_err();
+            let error = to_file(&AdminClient::from_url(&url, None).unwrap(), &file, None)
+                .await
+                .unwrap_err();
             assert!(error.to_string().contains("stopped after"), "{error}");
             assert_eq!(std::fs::read(file).unwrap(), b"older");
             assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
