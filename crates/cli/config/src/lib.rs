@@ -3,4 +3,5 @@
 pub mod config;
 pub mod release;
 mod rollout;
+pub mod secret;
 mod target;

@@ -87,6 +87,8 @@ enum CliCommand {
     Check(LazyArgs<check::CheckArgs>),
     /// Read, change and roll back configurations
     Config(LazyArgs<config::ConfigArgs>),
+    /// Set and rotate encrypted secrets
+    Secret(LazyArgs<secret::SecretArgs>),
     /// List, show and compare releases
     Release(LazyArgs<release::ReleaseArgs>),
     /// Restore an earlier release of an app
@@ -211,6 +213,7 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Restart(args) => restart::run(&session, &args),
         CliCommand::Stop(args) => restart::run_stop(&session, &args),
         CliCommand::Config(args) => config::run(&session, &args),
+        CliCommand::Secret(args) => secret::run(&session, &args),
         CliCommand::Release(args) => release::run(&session, &args),
         CliCommand::Rollback(args) => rollback::run(&session, &args),
         CliCommand::Projection(args) => projection::run(&session, &args),

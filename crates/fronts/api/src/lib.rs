@@ -16,6 +16,7 @@ mod health;
 mod problem;
 mod releases;
 mod sagas;
+mod secrets;
 mod services;
 mod subscriptions;
 mod telemetry;
@@ -46,6 +47,10 @@ pub use health::{CertificateExpiry, CheckedMember, ClusterHealth, DiskSpace, Mem
 pub use problem::ProblemDocument;
 pub use releases::{ReleaseDiffParams, ReleaseList, RollbackBody, RollbackResponse};
 pub use sagas::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
+pub use secrets::{
+    RootKeyRotationBody, SecretChangeResponse, SecretHistory, SecretList, SecretNoteParams,
+    SecretOverview, SecretValueBody,
+};
 pub use services::{RegistrationList, ServiceParams};
 pub use subscriptions::{
     AckBody, DeadLetterAction, DeadLetterDecision, DeadLetterList, DeadLetterParams, EventPosition,

@@ -32,6 +32,7 @@ mod quota;
 mod releases;
 mod rollback;
 mod router;
+mod secrets;
 mod services;
 mod targets;
 mod traces;

@@ -67,7 +67,13 @@ fn document() -> OpenApiDocument {
 /// Returns the operations of all route tables. A forgotten table leaves its `operations()` unused,
 /// which fails the lints.
 fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
-    let admin = [router::operations, cluster::operations, revision::operations, console];
+    let admin = [
+        router::operations,
+        crate::secrets::operations,
+        cluster::operations,
+        revision::operations,
+        console,
+    ];
     let mut all: Vec<_> = admin.iter().flat_map(|table| table(schemas)).collect();
     let shared = synod_app::operations(schemas);
     all.extend(shared.iter().map(|operation| operation.clone().nested("/v1/apps/{app}", "admin_")));

@@ -3,6 +3,7 @@
 mod convert;
 mod deploy;
 mod releases;
+mod secrets;
 
 use std::collections::BTreeMap;
 
@@ -65,9 +66,12 @@ pub enum ProblemKind {
     QuorumAtRisk,
     ConditionTooOld,
     ReleaseNotFound,
+    RootKeyMissing,
     SagaNotFound,
     SagaConflict,
+    SecretConflict,
     SecretInUse,
+    SecretNotFound,
     ServiceNotFound,
     StoreDenied,
     StoreFull,
@@ -210,11 +214,20 @@ impl ProblemKind {
             Self::ReleaseNotFound => {
                 (S::NOT_FOUND, "release-not-found", "There is no such release", None)
             }
+            Self::RootKeyMissing => {
+                (S::CONFLICT, "root-key-missing", "The daemon lacks the root key", None)
+            }
             Self::SagaNotFound => (S::NOT_FOUND, "saga-not-found", "There is no such saga", None),
             Self::SagaConflict => {
                 (S::CONFLICT, "saga-refuses", "The saga's state does not allow this action", None)
             }
+            Self::SecretConflict => {
+                (S::CONFLICT, "secret-conflict", "The secret cannot be rotated", None)
+            }
             Self::SecretInUse => (S::CONFLICT, "secret-in-use", "A service uses the secret", None),
+            Self::SecretNotFound => {
+                (S::NOT_FOUND, "secret-not-found", "There is no such secret", None)
+            }
             Self::ServiceNotFound => {
                 (S::NOT_FOUND, "service-not-found", "There is no such service", None)
             }

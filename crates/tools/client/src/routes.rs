@@ -10,6 +10,7 @@ mod daemon;
 mod events;
 mod releases;
 mod sagas;
+mod secrets;
 mod subscriptions;
 mod telemetry;
 

@@ -55,6 +55,7 @@ mod routing;
 mod saga_recovery;
 mod sagas;
 mod secret_leaks;
+mod secrets;
 mod secured_cluster;
 mod skipped;
 mod slow_link;

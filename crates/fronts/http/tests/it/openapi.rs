@@ -63,6 +63,7 @@ async fn operations_match_openapi() {
 
     let mut checker = ContractChecker::new(&mut contract).await;
     apps(&mut checker).await;
+    secrets(&mut checker).await;
     telemetry(&mut checker).await;
     configs(&mut checker).await;
     cluster(&mut checker).await;
@@ -135,6 +136,21 @@ async fn configs(checker: &mut ContractChecker<'_>) {
     for path in ["bank/config/rates?version=9", "bank/config/a%2Fb", "nothing/config"] {
         checker.call(&format!("GET /apps/{path}"), 404).await;
     }
+}
+
+async fn secrets(checker: &mut ContractChecker<'_>) {
+    for body in [json!("4711"), json!({ "value": 4711 }), json!({ "4711": "" }), json!({})] {
+        let problem = checker.send("POST /apps/bank/secrets/db", body, 422).await;
+        assert!(!problem.to_string().contains("4711"), "{problem}");
+    }
+    checker.send("POST /apps/bank/secrets/db", json!({ "value": "YQ==" }), 200).await;
+    checker.send("POST /apps/bank/secrets/db/rotation", json!({ "value": "Yg==" }), 200).await;
+    checker.call("GET /apps/bank/secrets", 200).await;
+    checker.call("DELETE /apps/bank/secrets/db/rotation", 200).await;
+    checker.call("DELETE /apps/bank/secrets/db?message=unused", 200).await;
+    checker.call("GET /apps/bank/secrets/db/history", 200).await;
+    checker.send("POST /root-key/rotate", json!({}), 200).await;
+    checker.call("GET /root-key", 200).await;
 }
 
 async fn telemetry(checker: &mut ContractChecker<'_>) {

@@ -237,6 +237,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
             "key" => ("string", "The key's name. It may contain slashes."),
             "label" => ("string", "`main` or `master`: the current version."),
             "member" => ("string", "The member's id, in hexadecimal."),
+            "name" => ("string", "The name of the configuration or secret."),
             "position" => ("integer", "The event's position."),
             "profiles" => ("string", "Names of profiles, separated by commas."),
             "saga" => ("string", "The saga's id; to start a saga, its name in the manifest."),

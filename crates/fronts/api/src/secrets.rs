@@ -1,0 +1,70 @@
+//! An app's secrets. No response contains a value or a key.
+
+use serde::{Deserialize, Serialize};
+use synod_secrets::{SecretInfo, SecretValue, SecretVersion};
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SecretList {
+    pub secrets: Vec<SecretOverview>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SecretOverview {
+    #[serde(flatten)]
+    pub info: SecretInfo,
+    /// The services that use the secret. Empty while the app is down.
+    pub services: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SecretHistory {
+    /// Newest first.
+    pub versions: Vec<SecretVersion>,
+}
+
+/// A new value.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SecretValueBody {
+    /// Required, except to rotate a generated secret.
+    pub value: Option<SecretValue>,
+    pub author: Option<String>,
+    pub message: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SecretNoteParams {
+    /// The author of the change.
+    pub author: Option<String>,
+    /// The reason for the change.
+    pub message: Option<String>,
+}
+
+/// The result of a change.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SecretChangeResponse {
+    /// The current version. There is none after a removal.
+    pub version: Option<u64>,
+    /// False if the secret already was in the requested state.
+    pub changed: bool,
+    /// The release that the change created, if the app is running.
+    pub release: Option<u64>,
+    /// The services that get the change.
+    pub services: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RootKeyRotationBody {
+    /// Starts a new root key even if this daemon lacks the current one.
+    #[serde(default)]
+    pub force: bool,
+}
