@@ -30,6 +30,7 @@ mod sources;
 mod status;
 mod status_watch;
 mod status_writer;
+mod value_version;
 mod version;
 
 pub use assignments::{Assignment, AssignmentChange, AssignmentWatch};
@@ -44,3 +45,4 @@ pub use sources::{AppFingerprints, Sources};
 pub use status::{AppOverview, AppStatus, InstanceReport, ServiceStatus};
 pub use status_watch::StatusWatch;
 pub use status_writer::{StatusUpdate, StatusWriteError, StatusWriter};
+pub use value_version::ValueVersion;
