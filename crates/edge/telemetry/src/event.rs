@@ -24,11 +24,22 @@ pub struct TimelineEvent {
 }
 
 impl TimelineEvent {
-    /// Returns whether the event concerns `service`. A deployment lists the changed services in its
-    /// text.
+    /// The kinds of events that record a release. Each release has one event.
+    pub const RELEASE_KINDS: [&str; 3] = ["config", "release", "secret"];
+
+    #[must_use]
+    pub fn is_release(&self) -> bool {
+        Self::RELEASE_KINDS.contains(&self.kind.as_str())
+    }
+
+    /// Returns whether the event concerns `service`. A deployment or a release lists the changed
+    /// services at the end of its text.
     #[must_use]
     pub fn is_about(&self, service: &str) -> bool {
-        let changed = self.text.split_once("changed: ").filter(|_| self.kind == "deployed");
+        let changed = self
+            .text
+            .rsplit_once("changed: ")
+            .filter(|_| self.kind == "deployed" || self.is_release());
         self.service.as_deref() == Some(service)
             || changed.is_some_and(|(_, names)| names.split(", ").any(|name| name == service))
     }

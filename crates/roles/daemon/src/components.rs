@@ -133,6 +133,7 @@ impl DaemonComponents {
         let (subscriptions, sagas) =
             events::start(store_handle, now_ms, &app_server, &tasks).await?;
         let sources = timeline::TimelineSources {
+            control: deployer.control().clone(),
             store: Arc::clone(store),
             cluster: Arc::clone(&store_handle.cluster),
             data_dir: data_dir.path().to_owned(),
@@ -155,6 +156,7 @@ impl DaemonComponents {
         tasks.spawn(TaskKind::long_running("measurements").graceful(), sampler);
         let front_tasks = tasks.child();
         let console_deps = synod_console::ConsoleDeps {
+            deployer: deployer.clone(),
             data_dir: data_dir.path().to_owned(),
             node: node.clone(),
             store: Arc::clone(store),

@@ -1,18 +1,19 @@
 //! Records deployments and instance readiness and exits on the timeline.
 //!
 //! Events come from comparing an app's status with the previous one. If an instance disappears
-//! between two reads, its successor reports how it exited. Submodules cover store members and
-//! alarms.
+//! between two reads, its successor reports how it exited. Submodules cover store members,
+//! releases and alarms.
 
 mod alarms;
 mod cluster;
+mod releases;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::RangeWatcher;
+use synod_controller::{ControlKeyspace, RangeWatcher};
 use synod_events::AppKeyspaces;
 use synod_jobs::{AppReadError, AppStatus, Jobs, ServiceStatus};
 use synod_placement::{Exit, JobState};
@@ -29,6 +30,7 @@ const COALESCE_INTERVAL: Duration = Duration::from_secs(1);
 const FINAL_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct TimelineSources {
+    pub(crate) control: ControlKeyspace,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) data_dir: PathBuf,
@@ -45,7 +47,7 @@ pub(crate) fn start(
     now_ms: fn() -> u64,
     tasks: &Tasks,
 ) {
-    let TimelineSources { store, cluster, data_dir, keyspaces, sagas, view, gateway_port } =
+    let TimelineSources { control, store, cluster, data_dir, keyspaces, sagas, view, gateway_port } =
         sources;
     let version = env!("CARGO_PKG_VERSION");
     let text = format!("synod {version} started, with the gateway on port {gateway_port}");
@@ -59,6 +61,10 @@ pub(crate) fn start(
     tasks.spawn(TaskKind::long_running("timeline-of-members"), members);
     let alarms = alarms::run(monitor, telemetry.clone(), now_ms);
     tasks.spawn(TaskKind::long_running("alarms"), alarms);
+    if control.is_supported() {
+        let releases = releases::run(control, telemetry.clone(), at_us / 1000);
+        tasks.spawn(TaskKind::long_running("timeline-of-releases"), releases);
+    }
 }
 
 /// Watches the apps until `tasks` is cancelled. Events from before the start are not recorded
