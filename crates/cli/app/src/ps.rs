@@ -93,6 +93,10 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
              shows the cause; fix it or revert the last change, then run `synod up`"
         ));
     }
+    if !view.value_lines.is_empty() {
+        lines.push(String::new());
+        lines.extend(view.value_lines.values().flatten().cloned());
+    }
     for app in view.apps.iter().filter(|app| !app.urls.is_empty()) {
         lines.extend([String::new(), app.app.clone()]);
         lines.extend(format_links(app, &stdout));

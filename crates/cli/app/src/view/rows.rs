@@ -7,8 +7,9 @@ use jiff::Timestamp;
 use serde::Serialize;
 use synod_agent::offline::RunningInstance;
 use synod_api::{DaemonHealth, RejectedObject};
-use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus};
-use synod_placement::{Desired, JobSummary, ServiceState};
+use synod_correlate::printable;
+use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus, ValueVersion};
+use synod_placement::{Bindings, Desired, JobSummary, ServiceState};
 use synod_spec::Kind;
 
 /// The running apps, services and instances.
@@ -22,6 +23,9 @@ pub(crate) struct PsView {
     pub(crate) instances: Vec<InstanceRow>,
     /// Objects that the gateway has rejected.
     pub(crate) rejected: Vec<RejectedObject>,
+    /// Lines about configurations and secrets, by app and service.
+    #[serde(skip)]
+    pub(crate) value_lines: BTreeMap<(String, String), Vec<String>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -63,6 +67,14 @@ pub(crate) struct InstanceRow {
     pub(crate) url: Option<String>,
     /// The stable service address of each port.
     pub(crate) addresses: BTreeMap<String, String>,
+    /// The versions of configurations and secrets that the instance has.
+    #[serde(with = "synod_jobs::format", skip_serializing_if = "Bindings::is_empty")]
+    pub(crate) bindings: Bindings,
+    /// Whether the instance runs without a version that its service should have.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) behind: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reload_error: Option<String>,
     /// Whether the instance has exited on request and its record is about to be removed.
     #[serde(skip)]
     pub(crate) is_gone: bool,
@@ -85,6 +97,7 @@ impl PsView {
     /// Keeps the services for which `is_selected(app, service)` holds.
     pub(crate) fn retain(&mut self, is_selected: impl Fn(&str, &str) -> bool) {
         self.services.retain(|job| is_selected(&job.app, &job.service));
+        self.value_lines.retain(|(app, service), _| is_selected(app, service));
         self.instances.retain(|row| is_selected(&row.app, &row.service));
     }
 
@@ -95,6 +108,14 @@ impl PsView {
                 .iter()
                 .flat_map(|app| app.services.iter().map(|service| service.summary.clone()))
                 .collect(),
+            value_lines: apps
+                .iter()
+                .flat_map(|app| &app.services)
+                .filter(|service| !service.bindings.is_empty())
+                .map(|service| {
+                    ((service.summary.app.clone(), service.name.clone()), value_lines(service))
+                })
+                .collect(),
             rejected: health.rejected,
             gateway_port: Some(gateway_port),
             apps: apps.iter().map(|app| AppRow::new(app, gateway_port)).collect(),
@@ -104,6 +125,25 @@ impl PsView {
                 .collect(),
         }
     }
+}
+
+/// Describes the versions that a service should have, and its instances that are behind.
+fn value_lines(service: &ServiceStatus) -> Vec<String> {
+    let (app, wanted) = (&service.summary.app, &service.bindings);
+    let versions = ValueVersion::join(ValueVersion::all(wanted));
+    let mut lines = vec![format!("{app}/{} uses {versions}", service.name)];
+    for status in service.instances_behind() {
+        let mut line = format!("  {} is behind", status.id);
+        let old = ValueVersion::join(ValueVersion::difference(&status.bindings, wanted));
+        if !old.is_empty() {
+            line += &format!(", with {old}");
+        }
+        if let Some(error) = &status.reload_error {
+            line += &format!(": {}", printable(error, false));
+        }
+        lines.push(line);
+    }
+    lines
 }
 
 impl AppRow {
@@ -151,6 +191,9 @@ impl InstanceRow {
             version: running.version.clone(),
             url: None,
             addresses: BTreeMap::new(),
+            bindings: Bindings::default(),
+            behind: false,
+            reload_error: None,
             is_gone: false,
         }
     }
@@ -181,6 +224,10 @@ impl InstanceRow {
             version: instance.version.clone(),
             url: has_http_port.then(|| format!("http://{name}.{app}.localhost:{gateway_port}")),
             addresses: BTreeMap::new(),
+            bindings: status.as_ref().map(|status| status.bindings.clone()).unwrap_or_default(),
+            behind: !service.bindings.is_empty()
+                && service.instances_behind().any(|status| status.id == instance.id),
+            reload_error: status.as_ref().and_then(|status| status.reload_error.clone()),
             is_gone: state == "exited" && instance.desired == Desired::Stop,
         }
     }
@@ -248,6 +295,9 @@ impl InstanceRow {
             version: "v1".into(),
             url: Some("http://web.shop.localhost:8080".into()),
             addresses: BTreeMap::new(),
+            bindings: Bindings::default(),
+            behind: false,
+            reload_error: None,
             is_gone: false,
         }
     }
