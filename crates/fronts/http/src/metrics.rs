@@ -1,5 +1,6 @@
 //! `/metrics`: services, instances, events, sagas, the store and the daemon itself, for Prometheus.
 
+mod releases;
 mod work;
 
 use axum::extract::State;
@@ -21,6 +22,7 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     write_requests(&mut page, &traffic.services);
     write_instances(&mut page, &usage);
     work::write(&mut page, &api, &usage).await;
+    releases::write(&mut page, &api, &usage).await;
     write_store(&mut page, &api).await?;
     page.connections(&api.connections().snapshot());
     page.process();
