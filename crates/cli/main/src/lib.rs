@@ -19,7 +19,7 @@ use synod_cli_app::{
 use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, member, migrate, receipt, roster, server, snapshot,
 };
-use synod_cli_config::{config, release};
+use synod_cli_config::{config, release, secret};
 use synod_cli_data::{event, logs, projection, saga, subscription, top, trace};
 use synod_cli_session::CliSession;
 use synod_datadir::DataDir;
