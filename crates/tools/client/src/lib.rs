@@ -408,6 +408,12 @@ fn response_failure(status: StatusCode, body: &[u8]) -> Failure {
     let is_reused = problem.code.as_deref() == Some("idempotency-key-reused");
     let kind = if is_reused { FailureKind::Conflict } else { kind };
     let mut message = problem.detail.unwrap_or(problem.title);
+    if status == StatusCode::NOT_FOUND && message.starts_with("there is nothing at /v1/apps/") {
+        message.push_str(
+            "; the running daemon may be too old for this command. `synod daemon restart` finishes \
+             the upgrade and keeps every instance running [SYN-0012]",
+        );
+    }
     if status == StatusCode::UNAUTHORIZED && message.starts_with("etcdserver:") {
         message.push_str(
             "; this cluster requires authentication; specify a user with the root role: --user \

@@ -75,7 +75,7 @@ fn rollback_restores_manifest_and_config_but_not_secrets() {
     assert_eq!(variable(&home, "web", "ALL"), "hush2 1 hush-key");
 
     write_manifest(&home, &[&other]);
-    check(&home, "synod up --detach; synod secret rm key --yes", 0, &[]);
+    check(&home, "synod up --detach; synod secret rm key", 0, &[]);
     check(&home, "! synod rollback", 0, &["synod secret set key"]);
     check(&home, "synod down; synod rollback", 3, &["`synod up`"]);
     assert_eq!(causes(&home), "apply apply secret rollback apply apply");
