@@ -120,7 +120,7 @@ fn stored_records_are_stable() {
     let manifest: ReleaseManifest = check(concat!(
         r#"{"format":4,"value":{"app":{"name":"shop","path":"/srv/app.toml","services":{},"#,
         r#""routes":{},"secrets":{"db":"command"}},"builds":{"web":"1"},"#,
-        r#""sources":{"web":"DIGEST"}}}"#,
+        r#""sources":{"web":"3ec03a2bd6fb18a2381787b51ac0272a"}}}"#,
     ));
     assert_eq!(manifest.sources, release("").manifest.sources);
 }
