@@ -59,6 +59,9 @@ fn remove_secret_sources(app: &App, environment: &mut SuppliedEnvironment) {
     for name in app.secret_variables() {
         environment.environment.remove(name);
         environment.dotenv.remove(name);
+        for variables in environment.env_files.values_mut() {
+            variables.remove(name);
+        }
     }
 }
 
@@ -174,7 +177,9 @@ mod tests {
         let app = synod_manifest::parse(text, Path::new("/srv/app.toml"), &Default::default());
         let app = &json!(AppliedManifest { app: app.unwrap() })["app"];
         let variables = json!({ "PASSWORD": "hidden", "MODE": "prod" });
-        let environment = json!({ "environment": variables, "dotenv": variables });
+        let files = json!({ "web": variables });
+        let environment =
+            json!({ "environment": variables, "dotenv": variables, "env_files": files });
         serde_json::from_value(json!({ "app": app, "surroundings": environment })).unwrap()
     }
 
@@ -210,7 +215,7 @@ mod tests {
             [("file name", "../x"), ("file name", "/x"), ("directory", "prices/x")]
         {
             check(expected, &|web| {
-                web.files.extend([(name.into(), FileSource::Config("prices".into()))])
+                web.files.extend([(name.into(), FileSource::Config("prices".into()))]);
             });
         }
         let http = |port: &str, path: &str| Reload::Http { port: port.into(), path: path.into() };

@@ -74,6 +74,15 @@ async fn uses_etcd_store_with_auth() {
     unauthorized.expect_stderr("permission denied");
     let store = format!("{tls_url}&user=root&password-file={password}");
     home.run(["up", manifest, "--detach", "--store", &store]).expect_code(0);
+    for table in ["[config.limit]\nvalue = '1'", "[secret.db]\ngenerate = '16B'"] {
+        home.manifest("guest.toml", &format!("{APP}\n{table}"));
+        let refused = home.run(["up", manifest, "--detach"]);
+        refused.expect_stderr("does not support configurations, secrets and releases");
+    }
+    for noun in ["config", "release", "secret"] {
+        let refused = home.run([noun, "ls", "--app", "guest"]);
+        refused.expect_stderr("does not support configurations, secrets and releases");
+    }
     // The next daemon remembers the credentials.
     home.run(["daemon", "stop"]).expect_code(0);
     home.run(["down", "guest"]).expect_code(0);

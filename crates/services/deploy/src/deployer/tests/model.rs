@@ -142,7 +142,9 @@ async fn execute(fixture: &Fixture, command: Command) {
         Command::Finish => drop(fixture.secret(SecretChange::Finish).await),
         Command::Restart => drop(fixture.jobs.restart("shop", Some("variable")).await),
         Command::Restore((a, b)) => {
-            drop(fixture.apply(DeployRequest { rollback_to: Some(1), ..shop(&prices(a, b)) }).await)
+            drop(
+                fixture.apply(DeployRequest { rollback_to: Some(1), ..shop(&prices(a, b)) }).await,
+            );
         }
         Command::Rotate => drop(fixture.secret(SecretChange::Rotate(None)).await),
         Command::Set((a, b)) => drop(fixture.set(&prices(a, b)).await),
