@@ -76,6 +76,9 @@ pub struct StepView {
     pub may_be_done: Option<bool>,
     /// The step's action, as in the manifest.
     pub action: String,
+    /// The call that undoes the step, while it is `undoing`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo_action: Option<String>,
     /// The id of the nested saga that the step started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saga: Option<String>,
@@ -130,6 +133,12 @@ impl SagaView {
 }
 
 impl StepView {
+    /// Returns the action that `reason` and `next_ms` refer to.
+    #[must_use]
+    pub fn current_action(&self) -> &str {
+        self.undo_action.as_deref().unwrap_or(&self.action)
+    }
+
     fn new(id: &str, record: &SagaRecord, index: usize) -> Self {
         let step = &record.definition.spec.steps[index];
         let (entry, details) = (&record.machine.journal().steps[index], &record.details[index]);
@@ -137,12 +146,14 @@ impl StepView {
             stage, stage_entered_ms: since_ms, next_attempt_ms: next_ms, failures, ..
         } = *entry;
         let StepDetails { started_ms, attempts, response, reason, .. } = details.clone();
+        let undo = step.undo.as_ref().filter(|_| stage == StepStage::Undoing);
         Self {
             name: step.name.clone(),
             state: stage_name(stage).into(),
             may_be_done: (stage == StepStage::Skipped || entry.may_be_done)
                 .then_some(entry.may_be_done),
             action: describe_action(&step.action),
+            undo_action: undo.map(|to| describe_action(&SagaAction::Call(to.clone()))),
             saga: started_ms.and_then(|_| record.child_id(id, index)),
             attempts,
             started_ms,

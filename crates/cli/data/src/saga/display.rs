@@ -108,7 +108,7 @@ fn step_table(saga: &SagaView, terminal: &Terminal) -> Table<6> {
             state_cell(&step.state),
             step.started_ms.map_or_else(String::new, |_| format_time_ms(step.since_ms)).into(),
             step.attempts.to_string().into(),
-            (&*step.action).into(),
+            step.current_action().into(),
             printable(&detail, terminal.is_colored()).into(),
         ]);
     }

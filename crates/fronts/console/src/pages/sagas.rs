@@ -65,6 +65,7 @@ struct StepDetails {
     name: String,
     state: String,
     action: String,
+    undo_action: Option<String>,
     saga: Option<String>,
     attempts: u32,
     #[serde(rename = "begun_ms")]
@@ -209,7 +210,14 @@ impl StepDetails {
     }
 
     fn service(&self) -> Option<&str> {
-        Some(self.action.strip_prefix("call ")?.split_once(':')?.0)
+        Some(
+            self.undo_action
+                .as_ref()
+                .unwrap_or(&self.action)
+                .strip_prefix("call ")?
+                .split_once(':')?
+                .0,
+        )
     }
 
     fn end_ms(&self) -> u64 {
