@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use crate::home::{TestHome, WAIT_TIMEOUT};
+use crate::process_cluster::ProcessCluster;
 
 const SECRET: &str = "a-secret-of-web";
 
@@ -32,6 +33,19 @@ impl ConsoleLink {
 
     pub(crate) fn request(&self, request: &str, headers: &[&str]) -> String {
         send_request(self.port, &format!("{}:{}", self.host, self.port), request, headers)
+    }
+
+    /// Returns the response for a page once it contains `text`.
+    #[track_caller]
+    pub(crate) fn wait_for_text(&self, cookie: &str, path: &str, text: &str) -> String {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let response = self.request(&format!("GET {path}"), &[cookie]);
+            if response.contains(text) {
+                return response;
+            }
+            assert!(Instant::now() < deadline, "{path} lacks {text}: {response}");
+        }
     }
 
     /// Opens the link, and returns the session's `cookie` header.
@@ -125,30 +139,64 @@ fn pages_hide_env_values() {
     }
 }
 
-#[test]
-fn env_file_change_creates_version() {
-    let home = TestHome::new();
+/// Changes a variable in an `env_file`, and checks that the console names it without its value.
+/// Returns the link and the cookie.
+fn change_env_file(home: &TestHome, store: &str) -> (ConsoleLink, String) {
     let text = "app = 'seen'\n[service.web]\nrun = '$TEST_SERVICE'\nports.http = 'auto'\nenv_file = 'web.env'";
     let manifest = home.manifest("seen.toml", text);
     std::fs::write(home.path("web.env"), "SAME=1\nKEY=before").unwrap();
-    let link = ConsoleLink::find_in(&home.up(&manifest).stderr());
+    let output = home.run(["up", manifest.to_str().unwrap(), "--detach", "--store", store]);
+    let link = ConsoleLink::find_in(&output.stderr());
     let cookie = link.open();
-    let page = |path: &str| {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let response = link.request(&format!("GET {path}"), &[&cookie]);
-            if status(&response) == "200" {
-                return response;
-            }
-            assert!(Instant::now() < deadline, "{response}");
-        }
-    };
-    page("/diff?to=1");
+    link.wait_for_text(&cookie, "/diff?to=1", "This is the first");
     std::fs::write(home.path("web.env"), format!("SAME=1\nKEY={SECRET}")).unwrap();
     home.up(&manifest);
-    let differences = page("/diff?from=1&to=2");
-    assert!(differences.contains("service.web.variable.KEY"), "{differences}");
-    assert!(!differences.contains("SAME") && !differences.contains(SECRET), "{differences}");
+    for path in ["/diff?from=1&to=2", "/changes"] {
+        let page = link.wait_for_text(&cookie, path, "KEY");
+        assert!(!page.contains("SAME") && !page.contains(SECRET), "{page}");
+    }
+    (link, cookie)
+}
+
+#[test]
+fn shows_releases_and_keeps_earlier_versions() {
+    let home = TestHome::new();
+    let (link, cookie) = change_env_file(&home, "own");
+    let versions = home.data_dir().join("console/versions/seen");
+    assert!(!versions.exists());
+    // These are the files that 0.2.0 writes.
+    std::fs::create_dir_all(&versions).unwrap();
+    for number in 1..=2 {
+        let summary =
+            format!(r#"{{"number":{number},"at_us":{number},"differences":[],"count":0}}"#);
+        let settings = format!(r#"{{"service.web.run":{{"shown":"old-{number}"}}}}"#);
+        std::fs::write(versions.join(number.to_string()), format!("{summary}\n{settings}\n"))
+            .unwrap();
+    }
+    for (path, text) in [
+        ("/diff", "Release 1 to 2"),
+        ("/diff?to=3", "Release 3 of seen was not found"),
+        ("/releases", "history=versions"),
+        ("/diff?history=versions", "<ins>old-2</ins>"),
+        ("/configs", "No configuration"),
+        ("/secrets", "No secrets"),
+        ("/config?name=x", "404 Not Found"),
+        ("/secret?name=x", "404 Not Found"),
+    ] {
+        link.wait_for_text(&cookie, path, text);
+    }
+}
+
+#[test]
+fn records_versions_with_etcd() {
+    let cluster = ProcessCluster::new(1);
+    let home = TestHome::new();
+    let store = cluster.client_url("n1").replace("http://", "etcd://");
+    let (link, cookie) = change_env_file(&home, &store);
+    link.wait_for_text(&cookie, "/diff", "service.web.variable.KEY");
+    for path in ["/configs", "/config?name=x", "/secrets", "/secret?name=x", "/releases"] {
+        link.wait_for_text(&cookie, path, "--store etcd://");
+    }
 }
 
 #[test]

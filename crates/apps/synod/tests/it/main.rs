@@ -67,4 +67,5 @@ mod traces;
 mod two_daemons;
 mod unavailable;
 mod update;
+mod value_reports;
 mod why;
