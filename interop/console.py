@@ -23,7 +23,12 @@ PAGES = {
     "/logs": ".rows div",
     "/metrics?name=synod.instance.memory&with=synod.request.duration": ".instrument tbody tr",
     "/changes": ".mark.change",
-    "/diff": ".differences",
+    "/diff": ".document .added",
+    "/releases": "#release-2",
+    "/configs": "#config-prices",
+    "/config?name=banner": ".document .added",
+    "/secrets": "#secret-token .busy",
+    "/secret?name=token": "#uses .good",
     "/events": "tr[id^=e]",
     "/subscription?name=picky": ".item",
     "/sagas": ".steps",
@@ -36,10 +41,18 @@ PAGES = {
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)</script>"
 SECRET = "hunter2-of-the-shop"
 MORE = f"""
+[config.banner]
+value = "Welcome"
+
+[secret.token]
+generate = "32B"
+
 [service.picky]
 run = "python3 picky.py"
 ports = {{ http = "auto" }}
 env = {{ PASSWORD = "{SECRET}" }}
+files = {{ banner = "config.banner", token = "secret.token" }}
+reload = "none"
 
 [subscription.picky]
 on = ["odd.*"]
@@ -119,12 +132,30 @@ def from_a_red_edge_to_the_change(stage, watched):
     expect(page.locator(".span.failed[aria-current]")).to_contain_text("order-next")
     expect(page.locator(".waterfall .said.bad")).to_contain_text("127.0.0.1:1 failed")
     trace = page.url.removeprefix(watched.origin)
-    page.locator("#span").get_by_role("link", name="Version 2").click()
+    page.locator("#span").get_by_role("link", name="Release 2").first.click()
     expect(page.locator(".compared dt")).to_have_text(["service.order-next.env.STOCK_URL"])
     page.go_back()
     page.get_by_role("link", name="View logs", exact=True).click()
     expect(page.locator(".rows .bad")).to_contain_text("127.0.0.1:1 failed")
     return trace
+
+
+def values_change_on_open_pages(stage, watched):
+    page = watched.open("/service?name=picky")
+    page.get_by_role("link", name="secret token v1", exact=True).click()
+    expect(page.locator("#version-1")).to_be_visible()
+    (stage.folder / "token").write_text(SECRET)
+    stage.synod("secret", "rotate", "token", "--app", "shop", "--file", "token", "--message", MARKUP)
+    expect(page.locator("main .banner")).to_contain_text("Version 1 is still offered")
+    page.keyboard.press("Control+k")
+    page.keyboard.type("config banner")
+    page.keyboard.press("Enter")
+    expect(page.locator("#content pre")).to_have_text("Welcome")
+    stage.synod("config", "set", "banner", MARKUP, "--app", "shop", "--message", MARKUP)
+    expect(page.locator(".document .added")).to_have_text(f"+{MARKUP}")
+    expect(page.locator("#uses tbody tr")).to_have_text([re.compile(r"banner v2\s+current picky-0")])
+    page.get_by_role("link", name="Version 1", exact=True).click()
+    expect(page.locator("#content pre")).to_have_text("Welcome")
 
 
 def every_page(browser, link, look, pages, axe):
@@ -217,6 +248,7 @@ def main(synod, clients):
         watched = Watched(browser, stage.link("--name", "a tester"))
         with stage.load(per_second=10):
             trace = from_a_red_edge_to_the_change(stage, watched)
+            values_change_on_open_pages(stage, watched)
             saga = watched.open("/sagas?saga=refund").locator("tbody th a").get_attribute("href")
             checkout = watched.open("/sagas?state=undone").locator("tbody th a").first.get_attribute("href")
             watched.open("/assets/icon.svg")

@@ -358,7 +358,7 @@ mod tests {
     use synod_proxy::{RecentTraffic, RouteStats};
 
     use super::*;
-    use crate::settings::tests::app_record;
+    use crate::versions::tests::app_record;
     use crate::window::SECOND_US;
 
     const NOW_US: u64 = 6000 * SECOND_US;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use synod_agent::{EnvironmentStore, UsageReader};
+use synod_deploy::Deployer;
 use synod_diagnosis::Cause;
 use synod_events::Subscriptions;
 use synod_jobs::Jobs;
@@ -38,6 +39,8 @@ pub struct ConsoleDeps {
     /// The store's membership.
     pub cluster: Arc<dyn Cluster>,
     pub member_reports: MemberReportsFn,
+    /// Configurations, secrets and releases. The console only reads them.
+    pub deployer: Deployer,
     pub subscriptions: Subscriptions,
     pub sagas: Sagas,
     /// Spans, logs, metrics and the timeline.
@@ -94,7 +97,8 @@ pub struct ConsoleState {
 }
 
 impl Console {
-    /// Opens the console's files, and records app versions until `tasks` are cancelled.
+    /// Opens the console's files. If the store has no releases, records app versions until `tasks`
+    /// are cancelled.
     ///
     /// # Errors
     /// Fails if the console's directory cannot be created or written.
@@ -102,10 +106,14 @@ impl Console {
         let directory = deps.data_dir.join("console");
         let grants = Arc::new(GrantStore::open(&directory)?);
         let versions = VersionHistory::new(directory.join("versions"));
-        tasks.spawn(
-            TaskKind::long_running("versions"),
-            versions.clone().record_deployments(Arc::clone(&deps.store), deps.caller_envs.clone()),
-        );
+        if !deps.deployer.control().is_supported() {
+            tasks.spawn(
+                TaskKind::long_running("versions"),
+                versions
+                    .clone()
+                    .record_deployments(Arc::clone(&deps.store), deps.caller_envs.clone()),
+            );
+        }
         Ok(Self(Arc::new(ConsoleState {
             jobs: Jobs::new(Arc::clone(&deps.store)),
             logs: LogReader::new(&deps.data_dir),

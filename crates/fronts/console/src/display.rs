@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
+use synod_controller::ChangeNote;
 use synod_sys::clock::now_us;
 
 use crate::window::SECOND_US;
@@ -113,6 +114,10 @@ impl LocalTime {
         Self(at_ms.saturating_mul(1000))
     }
 
+    pub(crate) fn of_note(note: &ChangeNote) -> Self {
+        Self::from_ms(note.at_ms)
+    }
+
     pub(crate) fn zoned(self) -> ZonedDateTime {
         self.timestamp().to_zoned_datetime(ZONE.clone())
     }
@@ -152,6 +157,21 @@ impl Display for LocalTime {
     }
 }
 
+/// A unified diff.
+pub(crate) struct TextDiff(pub(crate) String);
+
+impl TextDiff {
+    /// Returns each line with its CSS class.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.0.lines().map(|line| match line.chars().next() {
+            Some('+') => ("added", line),
+            Some('-') => ("removed", line),
+            Some(' ') => ("", line),
+            _ => ("faint", line),
+        })
+    }
+}
+
 /// A status, spelled as on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StatusLabel(pub(crate) String);
@@ -165,10 +185,13 @@ impl StatusLabel {
     pub(crate) fn tone(&self) -> &'static str {
         match &*self.0 {
             "unreachable" | "dead letters" | "degraded" | "exited" | "failed" | "failing"
-            | "held" | "refused" | "silent" | "stuck" | "unknown" | "unready" => "bad",
+            | "held" | "refused" | "silent" | "stuck" | "unknown" | "unreadable" | "unready" => {
+                "bad"
+            }
             "backup" | "current" | "done" | "follower" | "leader" | "primary" | "ready" => "good",
             "behind" | "changing view" | "draining" | "given-up" | "no voter" | "pending"
-            | "running" | "starting" | "stopping" | "undoing" | "updating" | "no leader" => "busy",
+            | "rotating" | "running" | "starting" | "stopping" | "undoing" | "updating"
+            | "no leader" => "busy",
             _ => "idle",
         }
     }

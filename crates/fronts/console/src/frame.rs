@@ -173,6 +173,24 @@ impl PageFrame {
         Err(PageError::new(http::StatusCode::OK, title, text))
     }
 
+    /// Fails with an explanatory page unless an app is selected and the store can serve `feature`.
+    pub(crate) fn require_control_keyspace(
+        &self,
+        console: &Console,
+        feature: &str,
+    ) -> Result<(), PageError> {
+        if !console.deps.deployer.control().is_supported() {
+            let text = format!(
+                "{feature} need Synod's own store, and this daemon runs with `--store etcd://`."
+            );
+            return Err(PageError::new(http::StatusCode::OK, "Not available with etcd", text));
+        }
+        if self.store_error.is_some() || self.app.is_empty() {
+            self.require_running_app()?;
+        }
+        Ok(())
+    }
+
     /// Renders an error inside this frame.
     pub(crate) fn error_page(&self, error: PageError) -> Response {
         match (ErrorPage { frame: self, error: &error }).render() {

@@ -4,24 +4,12 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use synod_spec::{Template, TemplateSegment};
+use synod_releases::MASK;
 use synod_text::truncate;
-
-pub(crate) const MASK: &str = "••••••";
 
 /// Maximum characters shown of a value.
 const CHARS_MAX: usize = 20_000;
 const DEPTH_MAX: usize = 32;
-
-/// Formats a variable's value with its references visible and its literal text masked.
-pub(crate) fn template(value: &Template) -> String {
-    let rendered = |segment: &TemplateSegment| match segment {
-        TemplateSegment::Literal(_) => MASK.to_owned(),
-        TemplateSegment::Env { name, default: Some(_) } => format!("${{env.{name}:-{MASK}}}"),
-        reference => reference.to_string(),
-    };
-    value.segments.iter().map(rendered).collect()
-}
 
 /// Formats a stored value: JSON is masked and pretty-printed, and other text is unchanged.
 pub(crate) fn pretty(bytes: &[u8]) -> String {
@@ -143,12 +131,6 @@ mod tests {
 
     #[test]
     fn masks_variable_values() {
-        let segments = vec![
-            TemplateSegment::Literal("secret".into()),
-            TemplateSegment::Env { name: "A".into(), default: Some("secret".into()) },
-            TemplateSegment::AppName,
-        ];
-        assert_eq!(template(&Template { segments }), "••••••${env.A:-••••••}${app.name}");
         let stored = |value| {
             format!(r#"{{"services":{{"env":{{"name":"env","run":[],"env":{{"KEY":{value}}}}}}}}}"#)
         };

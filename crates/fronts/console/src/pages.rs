@@ -1,6 +1,7 @@
 //! The pages and their routes.
 
 mod changes;
+mod configs;
 mod events;
 mod gateway;
 mod keys;
@@ -9,11 +10,14 @@ mod map;
 mod metrics;
 mod overview;
 mod palette;
+mod releases;
 mod sagas;
+mod secrets;
 mod services;
 mod store;
 mod trace;
 mod traces;
+mod values;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +39,9 @@ pub(crate) fn router() -> Router<Console> {
     Router::new()
         .route("/", page(overview::show))
         .route("/changes", page(changes::list))
-        .route("/diff", page(changes::compare))
+        .route("/config", page(configs::show))
+        .route("/configs", page(configs::list))
+        .route("/diff", page(releases::compare))
         .route("/events", page(events::list))
         .route("/gateway", page(gateway::show))
         .route("/hot", page(traces::hot_spots))
@@ -44,8 +50,11 @@ pub(crate) fn router() -> Router<Console> {
         .route("/map", page(map::show))
         .route("/metrics", page(metrics::show))
         .route("/palette", page(palette::show))
+        .route("/releases", page(releases::list))
         .route("/saga", page(sagas::show))
         .route("/sagas", page(sagas::list))
+        .route("/secret", page(secrets::show))
+        .route("/secrets", page(secrets::list))
         .route("/service", page(services::show))
         .route("/services", page(services::list))
         .route("/store", page(store::show))

@@ -1,4 +1,4 @@
-//! Records the versions of each app that this daemon has seen deployed.
+//! The history of apps where there are no releases: with an etcd store, and from before an upgrade.
 //!
 //! The store compacts old values, so each version is saved as a file, `<app>/<number>`, with two
 //! lines: a summary and the full settings. Environments are masked before they are written.
@@ -13,12 +13,10 @@ use synod_agent::EnvironmentStore;
 use synod_controller::RangeWatcher;
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_placement::Job;
+use synod_releases::{AppSettings, SettingDiff};
 use synod_store::{Consistency, EventKind, KeyRange, RangeRequest, SYNOD, Store};
 use synod_sys::clock::now_us;
 use synod_sys::file::{Durability, replace};
-
-use crate::display::LocalTime;
-use crate::settings::{AppSettings, SettingDiff};
 
 /// Maximum number of versions kept per app.
 const VERSIONS_MAX: usize = 100;
@@ -143,38 +141,27 @@ impl VersionHistory {
     }
 }
 
-impl VersionSummary {
-    pub(crate) fn at(&self) -> LocalTime {
-        LocalTime(self.at_us)
-    }
-
-    pub(crate) fn service_differences(&self, service: &str) -> Vec<SettingDiff> {
-        self.differences
-            .iter()
-            .filter(|difference| difference.service() == Some(service))
-            .cloned()
-            .collect()
-    }
-}
-
-/// Returns the newest version up to `until_us` that changed `service`, with only that service's
-/// differences.
-pub(crate) fn last_change(
-    summaries: &[VersionSummary],
-    service: &str,
-    until_us: u64,
-) -> Option<VersionSummary> {
-    let mut before = summaries.iter().rev().filter(|summary| summary.at_us <= until_us);
-    before.find_map(|summary| {
-        let differences = summary.service_differences(service);
-        (!differences.is_empty()).then(|| VersionSummary { differences, ..summary.clone() })
-    })
-}
-
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use synod_manifest::ManifestOptions;
+
     use super::*;
-    use crate::settings::tests::app_record;
+
+    pub(crate) fn app_record(extra_toml: &str) -> AppRecord {
+        let text = format!("app = 'shop'\n[service.web]\nrun = 'serve'\n{extra_toml}");
+        let app =
+            synod_manifest::parse(&text, "/srv/app.toml".as_ref(), &ManifestOptions::default())
+                .expect("a manifest");
+        let (builds, sources) = Default::default();
+        AppRecord {
+            app,
+            builds,
+            sources,
+            orphan_after_ms: None,
+            generation: 1,
+            state: AppState::Run,
+        }
+    }
 
     #[test]
     fn keeps_newest_distinct_versions() {
@@ -194,8 +181,6 @@ mod tests {
             (summaries.len(), summaries[0].number, summaries[0].at_us),
             (VERSIONS_MAX, 2, 2)
         );
-        let change = last_change(&summaries, "web", 5).expect("an earlier change exists");
-        assert_eq!((change.number, &*change.differences[0].path), (3, "service.web.env.N"));
-        assert_eq!(last_change(&summaries, "db", 5), None);
+        assert_eq!(summaries[0].differences[0].path, "service.web.env.N");
     }
 }

@@ -1,4 +1,4 @@
-//! The timeline, its markers on charts, and the comparison of two versions.
+//! The timeline, and its markers on charts.
 
 use askama::Template;
 use synod_telemetry::{EventQuery, TimelineEvent};
@@ -9,10 +9,9 @@ use crate::console::Console;
 use crate::display::LocalTime;
 use crate::error::PageError;
 use crate::frame::{PageFrame, PageResult, render};
+use crate::history::{AppChange, AppHistory, DEPLOY_SKEW_US};
 use crate::link::PageUrl;
-use crate::settings::SettingDiff;
 use crate::traffic::AppTraffic;
-use crate::versions::VersionSummary;
 use crate::window::SECOND_US;
 
 const PAGE_SIZE: usize = 50;
@@ -20,10 +19,7 @@ const PAGE_SIZE: usize = 50;
 const SCAN_LIMIT: usize = 300;
 /// The limit of a second scan, if the first yields too few entries.
 const SCAN_LIMIT_MAX: usize = 3000;
-/// Maximum difference between the times of a deployment event and its version.
-const DEPLOY_SKEW_US: u64 = 3 * SECOND_US;
 const ENTRY_DIFFERENCES_MAX: usize = 6;
-const PAGE_DIFFERENCES_MAX: usize = 2000;
 
 #[derive(Template)]
 #[template(path = "changes.html")]
@@ -32,19 +28,6 @@ struct ChangesPage {
     charts: Vec<Chart>,
     entries: Vec<TimelineEntry>,
     older: Option<PageUrl>,
-    versions: usize,
-}
-
-#[derive(Template)]
-#[template(path = "diff.html")]
-struct DiffPage {
-    frame: PageFrame,
-    /// The number and time of each version, the newest first.
-    versions: Vec<(u64, LocalTime)>,
-    from: u64,
-    to: u64,
-    differences: Vec<SettingDiff>,
-    omitted: usize,
 }
 
 pub(super) struct TimelineEntry {
@@ -54,8 +37,7 @@ pub(super) struct TimelineEntry {
     pub(super) text: String,
     /// The URL and label of a page with details.
     pub(super) link: Option<(PageUrl, String)>,
-    /// The settings that a deployment changed.
-    pub(super) differences: Vec<SettingDiff>,
+    pub(super) change: Option<AppChange>,
     pub(super) omitted: usize,
     /// Number of similar events directly before this one. `since` is the time of the first.
     pub(super) repeats: usize,
@@ -65,44 +47,19 @@ pub(super) struct TimelineEntry {
 pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
     let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
     let marks = marks(&console, &frame, None).await?;
-    let summaries = console.versions.summaries(&frame.app);
-    let entries = recent_entries(&console, &frame, &summaries, None, PAGE_SIZE).await?;
+    let history = AppHistory::read(&console, &frame, &frame.app).await;
+    let entries = recent_entries(&console, &frame, &history, None, PAGE_SIZE).await?;
     let last = entries.last().filter(|_| entries.len() == PAGE_SIZE);
     let older = last.map(|last| frame.url().with("until", last.since.as_ms()));
     let charts = traffic.charts(None, &marks);
-    render(&ChangesPage { frame, charts, entries, older, versions: summaries.len() })
-}
-
-pub(super) async fn compare(console: Console, frame: PageFrame) -> PageResult {
-    let summaries = console.versions.summaries(&frame.app);
-    let no_versions = || {
-        PageError::not_found("No versions yet. Each `synod up` that changes the app creates one.")
-    };
-    let to = frame
-        .number_param("to")?
-        .or(summaries.last().map(|version| version.number))
-        .ok_or_else(no_versions)?;
-    let previous_version =
-        summaries.iter().rfind(|version| version.number < to).map_or(to, |version| version.number);
-    let from = frame.number_param("from")?.unwrap_or(previous_version);
-    let settings = |number| {
-        let missing =
-            || PageError::not_found(format!("Version {number} of {} was not found.", frame.app));
-        console.versions.settings(&frame.app, number).ok_or_else(missing)
-    };
-    let mut differences = settings(from)?.differences(&settings(to)?);
-    let omitted = differences.len().saturating_sub(PAGE_DIFFERENCES_MAX);
-    differences.truncate(PAGE_DIFFERENCES_MAX);
-    let versions =
-        summaries.iter().rev().map(|version| (version.number, LocalTime(version.at_us))).collect();
-    render(&DiffPage { frame, versions, from, to, differences, omitted })
+    render(&ChangesPage { frame, charts, entries, older })
 }
 
 /// Returns the newest entries up to the end of the window, for one service or for all.
 pub(super) async fn recent_entries(
     console: &Console,
     frame: &PageFrame,
-    summaries: &[VersionSummary],
+    history: &AppHistory,
     service: Option<&str>,
     count: usize,
 ) -> Result<Vec<TimelineEntry>, PageError> {
@@ -120,7 +77,7 @@ pub(super) async fn recent_entries(
         let entry = |group: &[TimelineEvent]| TimelineEntry {
             repeats: group.len() - 1,
             since: LocalTime(group[group.len() - 1].at_us),
-            ..TimelineEntry::new(group[0].clone(), frame, summaries, service)
+            ..TimelineEntry::new(group[0].clone(), frame, history, service)
         };
         entries = events.chunk_by(is_similar).take(count).map(entry).collect();
         if !is_truncated || entries.len() == count {
@@ -170,9 +127,14 @@ async fn events(
         limit,
         kind: None,
     };
-    let deployed = EventQuery { kind: Some("deployed".into()), limit: PAGE_SIZE, ..all.clone() };
     let query = console.query_telemetry(move |telemetry| {
-        Ok((telemetry.events(&all)?, telemetry.events(&deployed)?))
+        let mut deployed = Vec::new();
+        for kind in TimelineEvent::RELEASE_KINDS.into_iter().chain(["deployed"]) {
+            let query = EventQuery { kind: Some(kind.into()), limit: PAGE_SIZE, ..all.clone() };
+            deployed.extend(telemetry.events(&query)?);
+        }
+        deployed.sort_by_key(|event| event.at_us);
+        Ok((telemetry.events(&all)?, deployed))
     });
     let (mut events, deployed) = query.await?;
     let is_truncated = events.len() == limit;
@@ -183,8 +145,19 @@ async fn events(
         event.at_us < first_us && (since_us.is_some() || limit == SCAN_LIMIT_MAX)
     };
     events.splice(..0, deployed.into_iter().filter(is_added));
+    remove_released_deployments(&mut events);
     events.retain(|event| service.is_none_or(|service| event.is_about(service)));
     Ok((events, is_truncated))
+}
+
+/// An apply has both a `deployed` and a `release` event. Keeps the latter, which says more.
+fn remove_released_deployments(events: &mut Vec<TimelineEvent>) {
+    let releases = events.iter().filter(|event| event.is_release());
+    let times: Vec<u64> = releases.map(|event| event.at_us).collect();
+    events.retain(|event| {
+        event.kind != "deployed"
+            || times.iter().all(|at_us| at_us.abs_diff(event.at_us) > DEPLOY_SKEW_US)
+    });
 }
 
 fn is_routine(event: &TimelineEvent) -> bool {
@@ -205,23 +178,18 @@ impl TimelineEntry {
     fn new(
         event: TimelineEvent,
         frame: &PageFrame,
-        summaries: &[VersionSummary],
+        history: &AppHistory,
         service: Option<&str>,
     ) -> Self {
-        let near = summaries.iter().filter(|version| {
-            event.kind == "deployed" && version.at_us.abs_diff(event.at_us) <= DEPLOY_SKEW_US
-        });
-        let version = near.min_by_key(|version| version.at_us.abs_diff(event.at_us));
-        let mut differences = match (version, service) {
-            (Some(version), Some(service)) => version.service_differences(service),
-            (version, _) => version.map(|version| version.differences.clone()).unwrap_or_default(),
-        };
-        differences.truncate(ENTRY_DIFFERENCES_MAX);
-        let link = match (version, &event.service) {
-            (Some(version), _) => Some((
-                frame.link("/diff").with("to", version.number),
-                format!("Version {}", version.number),
-            )),
+        let mut change = history.change_of(&event, service);
+        if let Some(change) = &mut change {
+            change.differences.truncate(ENTRY_DIFFERENCES_MAX);
+        }
+        let link = match (&change, &event.service) {
+            (Some(change), _) if event.is_release() => {
+                Some((change.link(frame), "Diff".to_owned()))
+            }
+            (Some(change), _) => Some((change.link(frame), change.label())),
             (_, Some(service)) if tone(&event) == "bad" => {
                 let since_ms = event.at_us.saturating_sub(10 * SECOND_US) / 1000;
                 Some((
@@ -234,13 +202,15 @@ impl TimelineEntry {
         Self {
             at: LocalTime(event.at_us),
             tone: tone(&event),
-            omitted: version.map_or(0, |version| version.count - differences.len()),
+            omitted: change
+                .as_ref()
+                .map_or(0, |change| change.count.saturating_sub(change.differences.len())),
             repeats: 0,
             since: LocalTime(event.at_us),
             kind: event.kind,
             text: event.text,
             link,
-            differences,
+            change,
         }
     }
 }

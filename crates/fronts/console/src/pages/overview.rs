@@ -15,10 +15,10 @@ use crate::console::Console;
 use crate::display::LocalTime;
 use crate::error::PageError;
 use crate::frame::{PageFrame, PageResult, render};
+use crate::history::{AppChange, AppHistory};
 use crate::link::PageUrl;
 use crate::prose::Prose;
 use crate::traffic::AppTraffic;
-use crate::versions::{VersionSummary, last_change};
 
 #[derive(Template)]
 #[template(path = "overview.html")]
@@ -42,7 +42,7 @@ pub(super) struct ProblemCard {
     pub(super) reasons: Vec<ProblemReason>,
     pub(super) remedy: Prose,
     /// The last change to the failing service.
-    pub(super) change: Option<VersionSummary>,
+    pub(super) change: Option<AppChange>,
 }
 
 pub(super) struct ProblemReason {
@@ -57,7 +57,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     let app = console.jobs.app(&frame.app).await?;
     let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
     let rows = services::rows(&frame, &traffic);
-    let versions = console.versions.summaries(&frame.app);
+    let history = AppHistory::read(&console, &frame, &frame.app).await;
     let (causes, diagnosis_error) = causes(&console, &frame, &rows).await?;
     frame.is_live |= diagnosis_error.is_some();
     let (causes, others): (Vec<_>, Vec<_>) = causes
@@ -65,7 +65,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
         .partition(|cause| cause.app.as_ref().is_none_or(|app| *app == frame.app));
     let other_failing_apps = others.into_iter().filter_map(|cause| cause.app).collect();
     let problems: Vec<_> =
-        causes.into_iter().map(|cause| ProblemCard::new(cause, &frame, &versions)).collect();
+        causes.into_iter().map(|cause| ProblemCard::new(cause, &frame, &history)).collect();
     let port = console.deps.gateway_port;
     let routes = app.routes.values().filter(|route| !route.host.contains('*'));
     let links = routes
@@ -73,7 +73,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
         .collect();
     let marks = changes::marks(&console, &frame, None).await?;
     let charts = traffic.charts(None, &marks);
-    let entries = changes::recent_entries(&console, &frame, &versions, None, 5).await?;
+    let entries = changes::recent_entries(&console, &frame, &history, None, 5).await?;
     render(&OverviewPage {
         frame,
         problems,
@@ -114,6 +114,11 @@ async fn status_fingerprint(
     for row in rows.iter().filter(|row| row.stats.failed.is_nonzero()) {
         write!(fingerprint, "{} fails,", row.name)?;
     }
+    for service in console.jobs.status(&frame.app).await?.services {
+        for status in service.instances_behind() {
+            write!(fingerprint, "{} {},", status.id, status.reload_error.is_some())?;
+        }
+    }
     if let Some(keyspace) = console.keyspace(&frame.app).await? {
         let sagas = console.deps.sagas.counts(keyspace).await?;
         write!(fingerprint, "{} {},", sagas.stuck, sagas.are_starts_paused)?;
@@ -132,7 +137,7 @@ async fn status_fingerprint(
 }
 
 impl ProblemCard {
-    pub(super) fn new(cause: Cause, frame: &PageFrame, versions: &[VersionSummary]) -> Self {
+    pub(super) fn new(cause: Cause, frame: &PageFrame, history: &AppHistory) -> Self {
         let app = cause.app.as_deref().unwrap_or(&frame.app);
         let app_url = frame.link("/").with("app", app);
         let service = cause.service.as_deref();
@@ -170,7 +175,7 @@ impl ProblemCard {
             reasons,
             remedy: Prose(plain_text(&cause.remedy)),
             change: local_service
-                .and_then(|service| last_change(versions, service, frame.window.until_us)),
+                .and_then(|service| history.last_change(service, frame.window.until_us)),
         }
     }
 }
@@ -186,6 +191,7 @@ fn page_for_command(command: &str, app_url: PageUrl) -> Option<(PageUrl, &'stati
             (link.with_path("/logs"), "Logs")
         }
         ["saga", .., "show", id] => (app_url.with_path("/saga").with("id", id), "Saga"),
+        ["secret", "ls", ..] => (app_url.with_path("/secrets"), "Secrets"),
         ["subscription", .., verb @ ("show" | "dead"), name] => {
             let label = if verb == "dead" { "Dead letters" } else { "Subscription" };
             (app_url.with_path("/subscription").with("name", name), label)

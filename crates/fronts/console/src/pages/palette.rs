@@ -7,7 +7,7 @@ use crate::console::Console;
 use crate::frame::{PageFrame, PageResult, render};
 use crate::link::PageUrl;
 
-const ITEMS_MAX: usize = 12;
+const ITEMS_MAX: usize = 14;
 
 #[derive(Template)]
 #[template(path = "palette.html")]
@@ -78,7 +78,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     render(&PaletteResults { items })
 }
 
-/// Returns an item for every page, app, service, subscription, saga and action.
+/// Returns an item for every page, app and action, and for the objects of the manifest.
 async fn all_items(console: &Console, frame: &PageFrame) -> Vec<PaletteItem> {
     let sections = frame.sections().iter();
     let mut items: Vec<_> = sections
@@ -93,7 +93,8 @@ async fn all_items(console: &Console, frame: &PageFrame) -> Vec<PaletteItem> {
     for (title, path) in [
         ("Hot spots", "/hot"),
         ("Dead letters", "/events"),
-        ("Compare versions", "/diff"),
+        ("Releases", "/releases"),
+        ("Compare releases or versions", "/diff"),
         ("Keys", "/keys"),
     ] {
         items.push(PaletteItem::new(title, "page", frame.link(path)));
@@ -117,6 +118,14 @@ async fn all_items(console: &Console, frame: &PageFrame) -> Vec<PaletteItem> {
     let Ok(app) = console.jobs.app(&frame.app).await else { return items };
     for name in app.services.keys() {
         items.push(PaletteItem::new(name, "service", frame.link("/service").with("name", name)));
+    }
+    for name in app.configs.keys() {
+        let link = frame.link("/config").with("name", name);
+        items.push(PaletteItem::new(format!("Config {name}"), "configuration", link));
+    }
+    for name in app.secrets.keys() {
+        let link = frame.link("/secret").with("name", name);
+        items.push(PaletteItem::new(format!("Secret {name}"), "secrets", link));
     }
     for name in app.subscriptions.keys() {
         items.push(PaletteItem::new(

@@ -7,18 +7,20 @@ use synod_agent::{instance_environment, service_urls};
 use synod_controller::list as list_keys;
 use synod_jobs::{AppRecord, AppStatus, InstanceReport, ServiceStatus, keys};
 use synod_placement::{JobState, Node, ServiceState};
+use synod_releases::AppSettings;
 use synod_spec::{Kind, Protocol};
 use synod_store::{KeyRange, SYNOD};
 
 use super::changes::{self, TimelineEntry};
 use super::metrics;
 use super::overview::{self, ProblemCard};
+use super::values::ValueUse;
 use crate::chart::{Chart, sparklines};
 use crate::console::Console;
 use crate::display::{DisplayUnit, LocalTime, Quantity, StatusLabel};
 use crate::error::PageError;
 use crate::frame::{PageFrame, PageResult, render};
-use crate::settings::AppSettings;
+use crate::history::AppHistory;
 use crate::traffic::{AppTraffic, TrafficStats};
 
 #[derive(Template)]
@@ -42,6 +44,7 @@ struct ServicePage {
     addresses: Vec<AddressLink>,
     charts: Vec<Chart>,
     instances: Vec<InstanceRow>,
+    values: Vec<ValueUse>,
     /// The variables of the manifest.
     environment: Vec<(String, String)>,
     /// The names of a running instance's other variables.
@@ -138,9 +141,10 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
         status.services.iter().find(|service| service.name == name).ok_or_else(missing)?;
     let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
     let rows = rows(&frame, &traffic);
-    let is_healthy = rows
-        .iter()
-        .any(|row| row.name == name && row.badge.tone() == "good" && row.stats.failures == 0);
+    let is_healthy = selected.instances_behind().next().is_none()
+        && rows
+            .iter()
+            .any(|row| row.name == name && row.badge.tone() == "good" && row.stats.failures == 0);
     let mut causes =
         if is_healthy { Vec::new() } else { overview::causes(&console, &frame, &rows).await?.0 };
     causes.retain(|cause| {
@@ -172,11 +176,11 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let mut inherited: Vec<_> = instance_env.unwrap_or_default().into_keys().collect();
     inherited.retain(|name| environment.iter().all(|(selected, _)| selected != name));
     let stable_urls = service_urls(&record.app, &console.addresses.list(Some(&frame.app)).await?);
-    let versions = console.versions.summaries(&frame.app);
+    let history = AppHistory::read(&console, &frame, &frame.app).await;
     render(&ServicePage {
         problems: causes
             .into_iter()
-            .map(|cause| ProblemCard::new(cause, &frame, &versions))
+            .map(|cause| ProblemCard::new(cause, &frame, &history))
             .collect(),
         is_stopped: selected.desired != JobState::Run,
         needs: selected.needs.iter().map(|need| need.service.clone()).collect(),
@@ -187,7 +191,8 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
             console.deps.gateway_port,
         ),
         instances: instances(&console, &status, Some(name)).await?,
-        entries: changes::recent_entries(&console, &frame, &versions, Some(name), 8).await?,
+        entries: changes::recent_entries(&console, &frame, &history, Some(name), 8).await?,
+        values: ValueUse::of_service(&frame, &frame.app, selected),
         frame: frame.clone(),
         row,
         charts,

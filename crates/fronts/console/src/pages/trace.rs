@@ -21,8 +21,8 @@ use crate::console::Console;
 use crate::display::{Count, LocalTime, Quantity};
 use crate::error::PageError;
 use crate::frame::{PageFrame, PageResult, render};
+use crate::history::{AppChange, AppHistory};
 use crate::link::PageUrl;
-use crate::versions::{VersionSummary, last_change};
 use crate::window::SECOND_US;
 
 /// Spans may still arrive this long after a trace has ended.
@@ -83,9 +83,9 @@ struct SelectedSpan<'a> {
     /// Lines without a trace id that the instance logged during the span, each with its CSS color
     /// class.
     nearby: Vec<(&'static str, String)>,
-    change: Option<VersionSummary>,
-    /// The app version that was deployed when the span started.
-    version: Option<u64>,
+    change: Option<AppChange>,
+    /// The release that was deployed when the span started.
+    deployed: Option<AppChange>,
 }
 
 pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
@@ -113,11 +113,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
         .max_by_key(|(depth, _)| *depth);
     let requested = spans.iter().find(|span| frame.param_is("span", span.span_id));
     let selected = requested.unwrap_or(&spans[deepest.unwrap_or(&order[0]).1]);
-    let versions = if frame.apps.contains(&selected.app) {
-        console.versions.summaries(&selected.app)
-    } else {
-        Vec::new()
-    };
+    let history = AppHistory::read(&console, &frame, &selected.app).await;
     let failed = spans.iter().filter(|span| span.is_error).count();
     let length_us = time.end - time.start;
     let mut problems = Vec::new();
@@ -128,7 +124,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
             // The waterfall already shows the chain of calls.
             cause.reasons.clear();
             cause.problem = cause.problem.replacen(&id.to_string(), "This request", 1);
-            problems.push(ProblemCard::new(cause, &frame, &[]));
+            problems.push(ProblemCard::new(cause, &frame, &AppHistory::default()));
         }
     }
     let printed = trace_lines(&console.logs, &trace).await?;
@@ -143,7 +139,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     let nearby = nearby_lines(&console, &frame, selected, id).await?;
     render(&WaterfallPage {
         rows: rows(spans, &tree, &order, messages, &time, frame.param_or_empty("fold")),
-        selected: SelectedSpan::new(selected, nearby, &versions),
+        selected: SelectedSpan::new(selected, nearby, &history),
         title: &spans[order[0].1].name,
         started: LocalTime(time.start),
         duration: Quantity::micros(length_us),
@@ -264,11 +260,7 @@ impl WaterfallPage<'_> {
 }
 
 impl<'a> SelectedSpan<'a> {
-    fn new(
-        span: &'a Span,
-        nearby: Vec<(&'static str, String)>,
-        versions: &[VersionSummary],
-    ) -> Self {
+    fn new(span: &'a Span, nearby: Vec<(&'static str, String)>, history: &AppHistory) -> Self {
         let events = span.events.iter().take(50).map(|event| {
             (
                 &*event.name,
@@ -284,11 +276,8 @@ impl<'a> SelectedSpan<'a> {
             attributes: pairs(&span.attributes),
             events: events.collect(),
             nearby,
-            change: last_change(versions, &span.service, span.start_us),
-            version: versions
-                .iter()
-                .rfind(|version| version.at_us <= span.start_us)
-                .map(|version| version.number),
+            change: history.last_change(&span.service, span.start_us),
+            deployed: history.current_at(span.start_us).cloned(),
         }
     }
 }
