@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
-use synod_diagnose::doctor::{CheckState, DoctorFinding, cluster, disk, pbft};
+use synod_diagnose::doctor::{CheckState, DoctorFinding, cluster, disk, pbft, secrets};
 use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 
 use crate::endpoint::EndpointArgs;
@@ -48,14 +48,23 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
         env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.endpoint.is_explicit());
     let findings =
         match (&args.directory, args.roster.clone().or(default_roster.map(PathBuf::from))) {
-            (Some(directory), _) => disk::check(directory)?,
+            (Some(directory), _) => disk::check(directory)?
+                .into_iter()
+                .chain(secrets::check_key_file(directory))
+                .collect(),
             (None, Some(roster)) => pbft::check(&roster).await?,
             (None, None) if !args.endpoint.is_explicit() && session.data_dir.pbft().is_dir() => {
                 return Err(cluster::pbft_error().into());
             }
             (None, None) => {
                 let client_at = |url: &str| args.endpoint.client_at(url, session);
-                cluster::check(&args.endpoint.client(session)?, &client_at).await?
+                let client = args.endpoint.client(session)?;
+                let mut findings = cluster::check(&client, &client_at).await?;
+                if !args.endpoint.is_explicit() {
+                    findings.extend(secrets::check_key_file(session.data_dir.path()));
+                }
+                findings.extend(secrets::check(&client).await);
+                findings
             }
         };
     if args.output == OutputFormat::Json {

@@ -5,6 +5,7 @@ pub mod disk;
 mod maintenance;
 pub mod pbft;
 mod poll;
+pub mod secrets;
 
 use serde::Serialize;
 

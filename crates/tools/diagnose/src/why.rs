@@ -6,6 +6,7 @@ mod history;
 mod log_text;
 mod request;
 mod trace;
+mod values;
 
 use anyhow::Result;
 use synod_client::AdminClient;
@@ -26,6 +27,7 @@ pub async fn diagnose_all(
     let mut facts = facts::collect(client, reader, apps).await?;
     failed_requests::add(client, reader, &mut facts, None).await?;
     let mut causes = diagnose_services(&facts, None);
+    values::add(client, apps, &facts, None, &mut causes).await?;
     for status in apps {
         causes.extend(stalled::causes(client, &status.app, None).await);
     }
@@ -91,6 +93,7 @@ pub async fn diagnose_app(
     let mut facts = facts::collect(client, reader, &apps).await?;
     failed_requests::add(client, reader, &mut facts, service).await?;
     let mut causes = diagnose_services(&facts, service.map(|service| (app, service)));
+    values::add(client, &apps, &facts, service, &mut causes).await?;
     causes.extend(stalled::causes(client, app, service).await);
     Ok(causes)
 }

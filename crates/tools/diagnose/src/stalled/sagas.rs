@@ -7,11 +7,6 @@ use synod_sagas::SagaView;
 /// The maximum number of sagas to list per app.
 const LISTED_MAX: usize = 5;
 
-const REMEDY: &str =
-    "fix the cause and run `synod saga retry ID`, or decide with `skip` or `give-up`";
-const RESTORED_REMEDY: &str = "check the services, then run `synod saga retry --restored`, `undo --restored` or \
-    `give-up --restored`; to decide for one saga, pass its id instead";
-
 pub(super) async fn stuck(client: &AdminClient, app: &str) -> Vec<Cause> {
     let Ok(sagas) = client.app(app).list_sagas_in_state("stuck", LISTED_MAX + 1).await else {
         return Vec::new();
@@ -25,9 +20,17 @@ pub(super) async fn stuck(client: &AdminClient, app: &str) -> Vec<Cause> {
 /// `is_partial` means that the list was truncated.
 fn cause(app: &str, sagas: &[SagaView], is_partial: bool) -> Option<Cause> {
     let (state, remedy) = if sagas.first()?.restored {
-        ("stuck after a restore", RESTORED_REMEDY)
+        let remedy = format!(
+            "check the services, then run `synod saga --app {app} retry --restored`, `undo \
+             --restored` or `give-up --restored`; to decide for one saga, pass its id instead"
+        );
+        ("stuck after a restore", remedy)
     } else {
-        ("stuck", REMEDY)
+        let remedy = format!(
+            "fix the cause and run `synod saga retry ID --app {app}`, or decide with `skip` or \
+             `give-up`"
+        );
+        ("stuck", remedy)
     };
     let count = match sagas.len() {
         count if count > LISTED_MAX => format!("more than {LISTED_MAX} sagas that are"),
@@ -50,6 +53,6 @@ fn cause(app: &str, sagas: &[SagaView], is_partial: bool) -> Option<Cause> {
         rule: "saga-stuck",
         problem: format!("{app} has {count} {state}"),
         reasons: sagas.iter().take(LISTED_MAX).map(reason).collect(),
-        remedy: remedy.into(),
+        remedy,
     })
 }

@@ -33,7 +33,7 @@ fn blockage(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
         _ if lag > open => format!("up to {lag} events are"),
         _ => format!("{lag} events are"),
     };
-    let remedy = blocked.as_ref().and_then(|blocked| blocked.remedy(name));
+    let remedy = blocked.as_ref().and_then(|blocked| blocked.remedy(app, name));
     Some(Cause {
         app: Some(app.to_owned()),
         service: service_of(status).map(str::to_owned),
@@ -75,7 +75,8 @@ fn dead_letters(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
         problem: format!("subscription {app}/{name} has {letters}"),
         reasons: vec![evidence(status, app, "dead", text, None)],
         remedy: format!(
-            "fix the consumer and run `synod subscription dead {name} --retry all`, or discard with `--skip all`"
+            "fix the consumer and run `synod subscription dead {name} --retry all --app {app}`, or \
+             discard with `--skip all`"
         ),
     })
 }
@@ -91,8 +92,8 @@ fn lost_events(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
         problem: format!("subscription {app}/{name} lost events to retention"),
         reasons: vec![evidence(status, app, "show", text, Some(*at_ms))],
         remedy: format!(
-            "raise the limits in `[events]`; `synod event replay {name} --from {next}` redelivers from there \
-             and clears this warning"
+            "raise the limits in `[events]`; `synod event replay {name} --from {next} --app {app}` \
+             redelivers from there and clears this warning"
         ),
     })
 }

@@ -38,7 +38,7 @@ pub(super) async fn collect(
     let mut facts = SystemFacts { rejected, ..SystemFacts::default() };
     let mut write_dirs: Vec<(PathBuf, String)> = Vec::new();
     for app in apps {
-        let history = AppHistory::fetch(client, &app.app).await;
+        let history = AppHistory::fetch(client, app).await;
         facts.changes.extend(history.changes());
         let addresses = client.addresses(&app.app).await;
         let services = applied(client, &app.app, &app.path).await.map(|app| app.services);

@@ -7,11 +7,13 @@ use anyhow::Result;
 use synod_api::TimelineParams;
 use synod_client::AdminClient;
 use synod_diagnosis::{InstanceCrash, ServiceFacts, TimelineChange};
+use synod_jobs::AppStatus;
 use synod_logs::LogLine;
 use synod_placement::{Phase, ServiceState};
 use synod_telemetry::TimelineEvent;
 
 use super::facts::ago_us;
+use super::values::uses_values;
 
 /// The maximum delay of a deployment's timestamp in the timeline.
 const TIMELINE_LAG_MS: u64 = 1500;
@@ -19,6 +21,7 @@ const TIMELINE_LAG_MS: u64 = 1500;
 /// An app's timeline events. Each kind is fetched separately, since a crash loop's exits would
 /// crowd out the deployments.
 pub(super) struct AppHistory {
+    /// Deployments, and changes of configurations and secrets.
     deployed: Vec<TimelineEvent>,
     exited: Vec<TimelineEvent>,
     ready: Vec<TimelineEvent>,
@@ -27,9 +30,15 @@ pub(super) struct AppHistory {
 }
 
 impl AppHistory {
-    pub(super) async fn fetch(client: &AdminClient, app: &str) -> Self {
+    pub(super) async fn fetch(client: &AdminClient, status: &AppStatus) -> Self {
+        let app = &status.app;
+        let mut deployed = timeline(client, app, "deployed").await;
+        if uses_values(status) {
+            deployed.extend(value_changes(client, status).await);
+            deployed.sort_by_key(|event| event.at_us);
+        }
         Self {
-            deployed: timeline(client, app, "deployed").await,
+            deployed,
             exited: timeline(client, app, "exited").await,
             ready: timeline(client, app, "ready").await,
             restarted: timeline(client, app, "restarted").await,
@@ -57,6 +66,20 @@ impl AppHistory {
         }
         Ok(())
     }
+}
+
+/// Returns a copy of each change of a configuration or a secret for each service that it affects.
+async fn value_changes(client: &AdminClient, status: &AppStatus) -> Vec<TimelineEvent> {
+    let mut changes = Vec::new();
+    for kind in ["config", "secret"] {
+        for event in timeline(client, &status.app, kind).await {
+            for service in status.services.iter().filter(|service| event.is_about(&service.name)) {
+                changes
+                    .push(TimelineEvent { service: Some(service.name.clone()), ..event.clone() });
+            }
+        }
+    }
+    changes
 }
 
 /// Returns whether the last failed run printed nothing, so that the last output belongs to an
