@@ -51,7 +51,7 @@ pub struct ApplyBody {
     #[serde(default)]
     pub configs: BTreeMap<String, ConfigContent>,
     /// The value of each secret with `env` or `file`. An absent one keeps its version.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::secrets::deserialize_values")]
     pub secrets: BTreeMap<String, SecretValue>,
     /// The author to record in the release and in new versions.
     pub author: Option<String>,

@@ -1,6 +1,8 @@
 //! An app's secrets. No response contains a value or a key.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, Serialize};
 use synod_secrets::{SecretInfo, SecretValue, SecretVersion};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -67,4 +69,12 @@ pub struct RootKeyRotationBody {
     /// Starts a new root key even if this daemon lacks the current one.
     #[serde(default)]
     pub force: bool,
+}
+
+/// Reads the secrets of an apply. It replaces serde's errors, which may quote the input.
+pub(crate) fn deserialize_values<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, SecretValue>, D::Error> {
+    BTreeMap::deserialize(deserializer)
+        .map_err(|_| serde::de::Error::custom("expected an object of base64 strings"))
 }
