@@ -141,7 +141,7 @@ fn format_release(release: &Release) -> String {
     lines.push(String::new());
     let settings = AppSettings::from_release(release);
     lines.extend(settings.entries().map(|(path, value)| format!("{path} = {value}")));
-    lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+    lines.iter().map(|line| printable(line, false)).collect::<Vec<_>>().join("\n")
 }
 
 fn format_diff(
@@ -165,5 +165,5 @@ fn format_diff(
         Some('-') => terminal.paint(Tone::Error, line),
         _ => line.to_owned(),
     };
-    lines.iter().map(|line| paint(&printable(line))).collect::<Vec<_>>().join("\n")
+    lines.iter().map(|line| paint(&printable(line, false))).collect::<Vec<_>>().join("\n")
 }
