@@ -50,6 +50,7 @@ fn sets_rotates_and_removes_secrets() {
     home.run(["up", "--plan"]);
     assert!(!home.data_dir().join("root.key").exists());
     check(home, "synod up --detach", 2, "synod secret set manual");
+    check(home, "synod daemon stop", 0, "");
     check(home, r"printf '\377\0\n' | synod secret set manual -m first", 0, "version 1");
     home.expect_nothing_running();
     let exec = "synod up --detach >&2; synod exec api -- sh -c 'cat $SYNOD_FILES/manual'";

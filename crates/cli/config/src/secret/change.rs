@@ -50,7 +50,16 @@ pub(super) async fn set(
     let SetArgs { change, value, wait } = args;
     value.reject_inline_value(&change.name)?;
     let body = change.body(context, Some(value.read(context.session)?));
+    let before = target.api().list_secrets().await?.secrets;
     change.report(context, target, target.api().set_secret(&change.name, &body).await, "is set")?;
+    // After a restore without the key, services may need other secrets and an apply to start.
+    if before.iter().any(|secret| secret.info.name == change.name && !secret.info.readable) {
+        context
+            .session
+            .terminal
+            .info("next, set the other secrets whose key is missing, and run `synod up`");
+        return Ok(Exit::Success);
+    }
     let undo = change.command(target, "set") + " --file OLD-VALUE";
     wait_for_rollout(context.session, target, wait, ChangedValue::Secret(&change.name), &undo).await
 }
