@@ -97,7 +97,7 @@ impl SecretMask {
             let is_truncated =
                 |text: &str| rest.len() >= PREFIX_BYTES_MIN && text.starts_with(rest);
             match self.0.iter().find(|(text, _)| rest.starts_with(text) || is_truncated(text)) {
-                Some((text, replacement)) if index + text.len() > hidden_until => {
+                Some((text, replacement)) if index + text.len().min(rest.len()) > hidden_until => {
                     masked.push_str(replacement);
                     hidden_until = index + text.len();
                 }
