@@ -20,7 +20,7 @@ def load(*_):
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def reply(self, status, text):
-        self.wfile.write(f"HTTP/1.0 {status} X\r\n\r\n{text}".encode())
+        self.wfile.write(f"HTTP/1.0 {status} X\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode())
 
     def do_GET(self):
         self.reply(200, open(os.environ["SYNOD_INSTANCE"]).read().strip())
