@@ -142,7 +142,7 @@ fn pages_hide_env_values() {
 /// Changes a variable in an `env_file`, and checks that the console names it without its value.
 /// Returns the link and the cookie.
 fn change_env_file(home: &TestHome, store: &str) -> (ConsoleLink, String) {
-    let text = "app = 'seen'\n[service.web]\nrun = '$TEST_SERVICE'\nports.http = 'auto'\nenv_file = 'web.env'";
+    let text = "app = 'seen'\n[service.web]\nrun = 'sleep 1000'\nenv_file = 'web.env'";
     let manifest = home.manifest("seen.toml", text);
     std::fs::write(home.path("web.env"), "SAME=1\nKEY=before").unwrap();
     let output = home.run(["up", manifest.to_str().unwrap(), "--detach", "--store", store]);
@@ -151,10 +151,8 @@ fn change_env_file(home: &TestHome, store: &str) -> (ConsoleLink, String) {
     link.wait_for_text(&cookie, "/diff?to=1", "This is the first");
     std::fs::write(home.path("web.env"), format!("SAME=1\nKEY={SECRET}")).unwrap();
     home.up(&manifest);
-    for path in ["/diff?from=1&to=2", "/changes"] {
-        let page = link.wait_for_text(&cookie, path, "KEY");
-        assert!(!page.contains("SAME") && !page.contains(SECRET), "{page}");
-    }
+    let page = link.wait_for_text(&cookie, "/diff?from=1&to=2", "KEY");
+    assert!(!page.contains("SAME") && !page.contains(SECRET), "{page}");
     (link, cookie)
 }
 
@@ -174,6 +172,7 @@ fn shows_releases_and_keeps_earlier_versions() {
             .unwrap();
     }
     for (path, text) in [
+        ("/changes", "KEY"),
         ("/diff", "Release 1 to 2"),
         ("/diff?to=3", "Release 3 of seen was not found"),
         ("/releases", "history=versions"),

@@ -66,7 +66,8 @@ fn broken_configuration_is_reported_with_its_undo() {
     let stdout = |command: &'static str| move || home.run(command.split(' ')).stdout();
     let link = ConsoleLink::find_in(&home.up(&home.manifest("app.toml", APP)).stderr());
     let cookie = link.open();
-    home.run(["config", "set", "mode", "bad", "--message", "try it", "--no-wait"]).expect_code(0);
+    home.shell("USER=a-tester synod config set mode bad --message 'try it' --no-wait")
+        .expect_code(0);
 
     let undo = "synod config rollback mode 1 --app shop";
     wait_for_all(stdout("why web"), &["shop/web failed to reload its files", "422", undo]);
@@ -83,7 +84,7 @@ fn broken_configuration_is_reported_with_its_undo() {
     wait_for_all(|| metrics(home), &gauges);
     for (path, text) in [
         ("/", undo),
-        ("/changes", "try it"),
+        ("/changes", "release 2 by a-tester: config mode v2"),
         ("/config?name=mode", "config mode v1"),
         ("/configs", "2 behind"),
         ("/diff", "+bad"),
