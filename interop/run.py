@@ -29,6 +29,7 @@ import python_clients
 import restarts
 import runbook
 import rust_etcd_client
+import spring_config
 import walk
 import web_restarts
 from client import output_of
@@ -59,6 +60,8 @@ def suites(synod, clients):
     flask, express = clients / "python-web", clients / "node-web/node_modules"
     run = partial(web_restarts.run, synod, flask, node, express)
     yield "web-restarts", [node, flask, express], run
+    jar = clients / "spring/target/orders.jar"
+    yield "spring", [shutil.which("java") or "java", jar], partial(spring_config.run, synod, jar)
     package = clients / "python-cloudevents"
     yield "cloudevents", [package], partial(cloudevents_sdk.run, synod, package)
     python, package = clients / "python-opentelemetry", clients / "node-opentelemetry"
