@@ -160,7 +160,9 @@ async fn run_test(
     {
         Ok(client) => client,
         Err(error) => {
-            if is_sandboxed && kind_of(&error) != FailureKind::Interrupted {
+            // The daemon refuses an app with a missing secret or key as a usage error.
+            let kind = kind_of(&error);
+            if kind == FailureKind::Usage || is_sandboxed && kind != FailureKind::Interrupted {
                 // Ignore a failure to stop the daemon, so that the start error is reported.
                 let _ = stop_idle_daemon(session).await;
             }

@@ -130,11 +130,13 @@ fn test_and_rehearsal_get_their_own_values() {
         remote.secret.key.generate = "16B"
         local = { secret.key.generate = "16B", config.shop.value.db.host = "" }"#;
     home.manifest("app.toml", manifest);
+    run(home, 2, "synod test -- true").expect_stderr("has no value");
+    home.expect_nothing_running();
     run(home, 0, "KEY=k synod test -- true");
     run(home, 2, "KEY=k synod rehearse -- true").expect_stderr("secret.key.generate");
     run(home, 6, "synod rehearse --profile remote -- true")
         .expect_stderr("--allow config.shop.db.host");
-    let load = "import os, urllib.request; urllib.request.urlopen(os.environ['API_URL']).read()";
+    let load = "import os, urllib.request as r\nfor _ in range(20): r.urlopen(os.environ['API_URL']).read()";
     run(
         home,
         0,

@@ -20,7 +20,7 @@ use synod_jobs::{
 };
 use synod_operation::{Failure, FailureKind};
 use synod_sagas::Sagas;
-use synod_secrets::SecretStore;
+use synod_secrets::{SecretError, SecretStore};
 use synod_spec::{App, SecretSource};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
@@ -122,6 +122,10 @@ async fn plan_from_store(session: &CliSession, request: &ApplyRequest) -> Result
             DeployError::Apply(
                 ApplyError::PathConflict { .. } | ApplyError::DataOnOtherNode { .. },
             ) => FailureKind::Conflict,
+            DeployError::MissingOwner { .. } => FailureKind::NotFound,
+            DeployError::Secret(SecretError::Unset { .. }) | DeployError::Unusable { .. } => {
+                FailureKind::Usage
+            }
             _ => FailureKind::Failed,
         };
         Failure::new(kind, error.to_string()).into()
