@@ -198,8 +198,10 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
         SagaCommand::Start { saga, input, key, wait } => {
             let saga = start(target_app, saga, key.as_deref(), input, *wait).await?;
             if let SagaView { id, ended_ms: None, .. } = decode_saga(&saga)? {
-                let message =
-                    format!("the saga has not finished; `synod saga show {id}` shows its status");
+                let message = format!(
+                    "the saga has not finished; `synod saga show {id} --app {}` shows its status",
+                    target_app.app
+                );
                 session.terminal.info(&message);
             }
             return print_saga(session, target_app, &saga, args.output).await;
@@ -257,7 +259,10 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
             {
                 session.terminal.info(&format!("step {step} is skipped"));
             }
-            session.terminal.info(&format!("saga {id} {effect}; `synod saga show {id}` shows it"));
+            session.terminal.info(&format!(
+                "saga {id} {effect}; `synod saga show {id} --app {}` shows it",
+                target_app.app
+            ));
         }
     }
     Ok(Exit::Success)
@@ -356,7 +361,8 @@ async fn print_saga(
         let id = &saga.id;
         let skip = if saga.restored { "" } else { "`skip`, " };
         terminal.info(&format!(
-            "resolve it with `synod saga retry {id}`, or {skip}`undo` or `give-up`"
+            "resolve it with `synod saga retry {id} --app {}`, or {skip}`undo` or `give-up`",
+            target_app.app
         ));
     }
     Ok(exit)

@@ -129,7 +129,8 @@ async fn list(session: &CliSession, target: &TargetApp, output: OutputFormat) ->
     }
     let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "REASON"]);
     // Notes go below the table, because its last column is truncated to the terminal's width.
-    let notes: Vec<String> = subscriptions.iter().flat_map(notes).collect();
+    let notes: Vec<String> =
+        subscriptions.iter().flat_map(|status| notes(&target.app, status)).collect();
     for status in subscriptions {
         let reason = status_reason(&status);
         table.add_row([
@@ -188,7 +189,7 @@ async fn show(
     if let Some(blocked) = &status.blocked {
         row("blocked", blocked.to_string());
     }
-    if let Some(remedy) = remedy(&status) {
+    if let Some(remedy) = remedy(&target.app, &status) {
         row("to unblock", remedy);
     }
     let lines = table.render(&terminal.for_stdout(), usize::MAX);
@@ -214,21 +215,21 @@ async fn skip(
     } else {
         format!(
             "{name} skipped event {position} and kept it as a dead letter; \
-             `synod subscription dead {name} --retry {position}` redelivers it"
+             `synod subscription dead {name} --retry {position} --app {}` redelivers it", target.app
         )
     });
     Ok(())
 }
 
-fn remedy(status: &SubscriptionStatus) -> Option<String> {
-    status.blocked.as_ref()?.remedy(&status.name)
+fn remedy(app: &str, status: &SubscriptionStatus) -> Option<String> {
+    status.blocked.as_ref()?.remedy(app, &status.name)
 }
 
 /// Returns notes on how to unblock the subscription, and on lost events that [`status_reason`]
 /// omits.
-fn notes(status: &SubscriptionStatus) -> Vec<String> {
+fn notes(app: &str, status: &SubscriptionStatus) -> Vec<String> {
     let name = &status.name;
-    let remedy = remedy(status).map(|remedy| format!("{name} is blocked: {remedy}"));
+    let remedy = remedy(app, status).map(|remedy| format!("{name} is blocked: {remedy}"));
     let lost =
         status.removed.as_ref().map(describe_removed).filter(|lost| *lost != status_reason(status));
     remedy.into_iter().chain(lost.map(|lost| format!("{name} missed events: {lost}"))).collect()
@@ -328,7 +329,7 @@ async fn report_no_dead_letters(session: &CliSession, target: &TargetApp, name: 
     session.terminal.info(&format!("{name} has no dead letters"));
     // The subscription has no status while its app is down.
     let status = target.api().show_subscription(name).await;
-    if let Some(remedy) = status.ok().and_then(|status| remedy(&status)) {
+    if let Some(remedy) = status.ok().and_then(|status| remedy(&target.app, &status)) {
         session.terminal.info(&format!("{name} is blocked: {remedy}"));
     }
 }

@@ -82,14 +82,17 @@ impl BlockedStatus {
 
     /// Returns a hint on how to unblock the subscription `name`, if an event blocks it.
     #[must_use]
-    pub fn remedy(&self, name: &str) -> Option<String> {
+    pub fn remedy(&self, app: &str, name: &str) -> Option<String> {
         let position = self.position?;
         let fix = match self.cause {
-            BlockCause::Held => format!("run `synod subscription dead {name} --retry {position}`"),
+            BlockCause::Held => {
+                format!("run `synod subscription dead {name} --retry {position} --app {app}`")
+            }
             BlockCause::Failing | BlockCause::Waiting => "fix the consumer".to_owned(),
         };
         Some(format!(
-            "{fix}, or run `synod subscription skip {name}` to keep event {position} as a dead letter and continue"
+            "{fix}, or run `synod subscription skip {name} --app {app}` to keep event {position} \
+             as a dead letter and continue"
         ))
     }
 }

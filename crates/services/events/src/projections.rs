@@ -122,7 +122,8 @@ impl Projections {
                     min_position(&rebuilding),
                     rebuilding.iter().map(|item| item.position + item.lag).max(),
                 );
-                let reason = stall_reason(instance_wait_reason(service, next), &rebuilding);
+                let reason =
+                    stall_reason(&app.name, instance_wait_reason(service, next), &rebuilding);
                 Some(RebuildStatus {
                     directory: path(next),
                     position,
@@ -224,7 +225,11 @@ fn instance_wait_reason(service: &ServiceStatus, directory: u32) -> Option<Strin
 
 /// Describes why a rebuild is stalled and how to skip the blocking event. That event may also have
 /// caused `wait_reason`, by crashing the instance.
-fn stall_reason(wait_reason: Option<String>, rebuilding: &[SubscriptionStatus]) -> Option<String> {
+fn stall_reason(
+    app: &str,
+    wait_reason: Option<String>,
+    rebuilding: &[SubscriptionStatus],
+) -> Option<String> {
     let blocked = rebuilding.iter().filter_map(|item| Some((&item.name, item.blocked.as_ref()?)));
     let Some((name, blocked)) = blocked.min_by_key(|(_, item)| item.position.is_none()) else {
         return wait_reason;
@@ -232,5 +237,7 @@ fn stall_reason(wait_reason: Option<String>, rebuilding: &[SubscriptionStatus]) 
     let reason = wait_reason.unwrap_or_else(|| blocked.reason.clone());
     let Some(position) = blocked.position else { return Some(reason) };
     let name = base_name(name);
-    Some(format!("{reason}; `synod subscription skip {name} --rebuild` skips event {position}"))
+    Some(format!(
+        "{reason}; `synod subscription skip {name} --rebuild --app {app}` skips event {position}"
+    ))
 }

@@ -53,7 +53,7 @@ fn skips_blocking_event_as_hinted() {
     for kind in ["bad", "good"] {
         home.run(["event", "publish", kind]).expect_code(0);
     }
-    let hint = "`synod subscription skip report`";
+    let hint = "`synod subscription skip report --app shop`";
     wait_for_output(&home, &["subscription", "show", "report"], hint);
     home.run(["subscription", "ls"]).expect_stderr(hint);
     let none = home.run(["subscription", "dead", "report", "--skip", "all"]);
@@ -66,7 +66,11 @@ fn skips_blocking_event_as_hinted() {
     wait_for_output(&home, &["subscription", "show", "report"], "2, 0 behind");
 
     home.run(["projection", "rebuild", "report"]).expect_code(0);
-    wait_for_output(&home, &["projection", "ls"], "`synod subscription skip report --rebuild`");
+    wait_for_output(
+        &home,
+        &["projection", "ls"],
+        "`synod subscription skip report --rebuild --app shop`",
+    );
     home.run(["subscription", "skip", "report", "--rebuild"]).expect_code(0);
     wait_for_output(&home, &["projection", "ls"], "rows.1");
     let dead = home.run(["subscription", "dead", "report", "--output", "json"]).stdout();

@@ -110,7 +110,10 @@ async fn blocked_rebuild_finishes_after_skip() {
     let _retry = harness.next_push().await;
     let rebuild = projections.list("shop").await.unwrap().remove(0).rebuild.unwrap();
     let reason = rebuild.reason.unwrap();
-    assert!(reason.contains("`synod subscription skip list --rebuild` skips event 2"), "{reason}");
+    assert!(
+        reason.contains("`synod subscription skip list --rebuild --app shop` skips event 2"),
+        "{reason}"
+    );
     assert_eq!(projections.skip("shop", &spec, None).await.unwrap().position, 2);
     assert_eq!(harness.accept(1).await, ["list@1 order/3 1"]);
     harness.assert_idle().await;
