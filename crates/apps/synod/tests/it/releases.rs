@@ -101,6 +101,8 @@ fn rollback_ignores_the_shell_that_runs_it() {
     check(&home, rollback, 4, &["the env_file of service old"]);
     fs::rename(home.path("moved.env"), home.path("old.env")).unwrap();
     check(&home, rollback, 0, &["create service old", "remove service new", "env files of old"]);
+    // The first instance may still have been on standby. Only a new one shows the job's environment.
+    check(&home, "synod restart web", 0, &[]);
     assert_eq!(["N", "ORIGIN"].map(|name| variable(&home, "web", name)), ["1", "second"]);
     let actual = ["ORIGIN", "KEY", "FROM_FILE"].map(|name| variable(&home, "old", name));
     assert_eq!(actual, ["third", "hush-dotenv", "hush-file"]);
