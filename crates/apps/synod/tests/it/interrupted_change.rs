@@ -19,9 +19,11 @@ def load(*_):
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
+        body = f"{loaded} {read()}".encode()
         self.send_response(200)
+        self.send_header("content-length", len(body))
         self.end_headers()
-        self.wfile.write(f"{loaded} {read()}".encode())
+        self.wfile.write(body)
 
     def do_POST(self):
         self.rfile.read(int(self.headers.get("content-length", 0)))

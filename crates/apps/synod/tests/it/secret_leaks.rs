@@ -32,7 +32,7 @@ files.key = "secret.from-file"
 health.ready = "exec:echo $KEY $URL; cat $SYNOD_FILES/key; test ! -e unhealthy"
 [service.other]
 build = "env"
-run = "env; exec $TEST_SERVICE"
+run = ["sh", "-c", "env; exec $TEST_SERVICE"]
 ports.http = "auto"
 "#;
 
@@ -106,7 +106,8 @@ fn search_api(home: &TestHome) {
 
 fn search_console(link: &ConsoleLink) {
     let cookie = link.open();
-    let pages = "/ /changes /configs /keys /logs /secrets /service?name=owner /traces";
+    let pages =
+        "/ /changes /configs /keys /logs /secrets /secret?name=main /service?name=owner /traces";
     for page in pages.split(' ') {
         let response = link.request(&format!("GET {page}"), &[&cookie]);
         assert!(response.starts_with("HTTP/1.1 200"), "{page}: {response}");
@@ -136,12 +137,12 @@ fn secret_reaches_only_its_service() {
     fs::write(home.path("unhealthy"), "").unwrap();
     home.wait_for("owner", "the probe to fail", |rows| rows[0]["ready"] == false);
     fs::write(home.path("source.txt"), format!("{MARKER}-edited")).unwrap();
-    let commands = "ps, logs, env other, up --plan, secret ls, secret history main, release ls, \
+    let commands = "ps, logs, env other, secret ls, secret history main, release ls, \
                     release show, release diff 1 2, rollback 1 --plan";
     for command in commands.split(", ") {
         run_clean(&home, &format!("synod {command}; synod {command} --output json"));
     }
-    run_clean(&home, "synod why owner || true; synod doctor || true");
+    run_clean(&home, "synod up --plan; synod why owner || true; synod doctor || true");
     run_clean(&home, "mkdir backups; synod snapshot save backups/plain");
     run_clean(&home, "synod snapshot save backups/with-key --with-key");
     search_files(&home.path("backups"));
