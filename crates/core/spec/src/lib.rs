@@ -5,6 +5,7 @@
 
 mod app;
 mod config;
+mod config_usage;
 mod install;
 mod path;
 mod probe;

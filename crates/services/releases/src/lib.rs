@@ -11,6 +11,7 @@ mod diff;
 mod error;
 mod release;
 pub mod rollback;
+mod setting_diff;
 mod settings;
 mod store;
 #[cfg(test)]
@@ -19,5 +20,6 @@ mod tests;
 pub use diff::ReleaseDiff;
 pub use error::ReleaseError;
 pub use release::{Release, ReleaseCause, ReleaseManifest, ReleaseSummary, SUMMARIES};
-pub use settings::{AppSettings, MASK, SettingDiff};
+pub use setting_diff::SettingDiff;
+pub use settings::{AppSettings, MASK};
 pub use store::{RELEASES_MAX, ReleaseDraft, ReleaseStore};

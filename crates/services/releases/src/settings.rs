@@ -9,6 +9,7 @@ use synod_jobs::AppRecord;
 use synod_jobs::format::HasRepr;
 use synod_spec::{App, ConfigSource, Template, TemplateSegment};
 
+use crate::SettingDiff;
 use crate::release::{Release, source_files};
 
 /// The text that is shown in place of a variable's value.
@@ -24,15 +25,6 @@ struct SettingValue {
     /// Detects changes to masked values. Never displayed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     digest: String,
-}
-
-/// A setting that differs between two versions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SettingDiff {
-    pub path: String,
-    pub before: Option<String>,
-    pub after: Option<String>,
 }
 
 impl AppSettings {
@@ -193,14 +185,6 @@ impl AppSettings {
             path: path.clone(),
         };
         paths.into_iter().map(difference).collect()
-    }
-}
-
-impl SettingDiff {
-    /// Returns the service that the setting belongs to, if any.
-    #[must_use]
-    pub fn service(&self) -> Option<&str> {
-        self.path.strip_prefix("service.")?.split('.').next()
     }
 }
 
