@@ -15,7 +15,7 @@ pub enum DeployError {
     Apply(#[from] ApplyError),
     /// The three fields have the form `APP/NAME`.
     #[error(
-        "config {reader} cannot come from {through}, which itself comes from {owner}; write \
+        "configuration {reader} cannot come from {through}, which itself comes from {owner}; write \
          `from = \"{owner}\"` for {reader}"
     )]
     Chain { reader: String, through: String, owner: String },
@@ -27,15 +27,16 @@ pub enum DeployError {
         ChangeNote::TEXT_BYTES_MAX
     )]
     InvalidNote,
-    #[error("config {app}/{name} has no content yet; send it in `configs.{name}`")]
+    #[error("configuration {app}/{name} has no content yet; send it in `configs.{name}`")]
     MissingContent { app: String, name: String },
     #[error(
-        "config {reader} comes from {app}/{name}, which does not exist; run `synod up` for app \
-         `{app}` first"
+        "configuration {reader} comes from {app}/{name}, which does not exist; run `synod up` \
+         for app `{app}` first"
     )]
     MissingOwner { reader: String, app: String, name: String },
     #[error(
-        "config {reader} comes from {app}/{name}; change it there, as `{name}` with `--app {app}`"
+        "configuration {reader} comes from {app}/{name}; change it there, as `{name}` with \
+         `--app {app}`"
     )]
     NotOwner { reader: String, app: String, name: String },
     #[error(transparent)]

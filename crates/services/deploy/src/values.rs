@@ -107,9 +107,7 @@ impl ServiceResolver<'_> {
     fn config_text(&self, name: &str, key: &str) -> Result<String, String> {
         let document = self.values.documents.get(name).ok_or("the manifest does not declare it")?;
         document.lookup(key).map_err(|error| {
-            format!(
-                "{error}; the config must have this key for as long as the service refers to it"
-            )
+            format!("{error}; the configuration must have this key while the service refers to it")
         })
     }
 

@@ -76,6 +76,6 @@ fn media_type(format: ConfigFormat) -> &'static str {
 
 pub(super) fn unreadable(head: &ConfigHead, error: &DocumentError) -> Problem {
     let ConfigHead { app, name, number, .. } = head;
-    let detail = format!("cannot parse version {number} of config {app}/{name}: {error}");
+    let detail = format!("cannot parse version {number} of configuration {app}/{name}: {error}");
     Problem::new(ProblemKind::UnreadableValue, detail)
 }

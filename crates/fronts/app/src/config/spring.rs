@@ -116,7 +116,8 @@ fn properties(
     let RenderedConfig { head, content, .. } = config;
     if content.format == ConfigFormat::Text {
         let detail = format!(
-            "config {}/{} is plain text, which has no properties; set `format` in the manifest",
+            "configuration {}/{} is plain text, which has no properties; set `format` in the \
+             manifest",
             head.app, head.name
         );
         return Err(Problem::new(ProblemKind::Unsupported, detail));

@@ -61,7 +61,7 @@ fn check_declarations(app: &App) -> Result<(), String> {
 fn check_references(app: &App, service: &Service) -> Result<(), String> {
     if let Some(name) = service.config_names().iter().find(|name| !app.configs.contains_key(**name))
     {
-        return Err(format!("the app declares no config {name:?}"));
+        return Err(format!("the app declares no configuration {name:?}"));
     }
     if let Some(name) = service.secret_names().iter().find(|name| !app.secrets.contains_key(**name))
     {
