@@ -54,7 +54,10 @@ impl Fixture {
         match self.prepare(step).await {
             Ok(prepared) => assert!(self.store.txn(prepared.txn).await.unwrap().succeeded),
             Err(error) => {
-                return format!("{error:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+                return format!("{error:?}")
+                    .chars()
+                    .take_while(char::is_ascii_alphabetic)
+                    .collect();
             }
         }
         let mut values = Vec::new();
@@ -244,7 +247,7 @@ fn scanner_finds_key_across_chunks() {
 #[test]
 fn only_a_single_line_loses_its_ending() {
     let read = |bytes: &[u8]| SecretValue::from_file_content(bytes.to_vec());
-    for line in ["a ", "a \n", "a \r\n"] {
+    for line in ["a ", "a \n", "a \r\n", "\u{feff}a ", "\u{feff}a \r\n"] {
         assert_eq!(read(line.as_bytes()).as_bytes(), b"a ");
     }
     for other in [&b"a\nb\n"[..], b"a\n\n", b"\xff\n", b"\0\n"] {

@@ -18,13 +18,16 @@ impl SecretValue {
         Self(bytes.into())
     }
 
-    /// Takes the content of a file or of stdin. A single line of text loses its line ending, which
-    /// `echo` and editors add. Other content, such as PEM or binary data, is unchanged.
+    /// Takes the content of a file or of stdin. A single line of text loses its line ending and
+    /// byte order mark, which editors add. Other content, such as PEM or binary data, is unchanged.
     #[must_use]
     pub fn from_file_content(bytes: Vec<u8>) -> Self {
-        let line = std::str::from_utf8(&bytes).ok().and_then(|text| text.strip_suffix('\n'));
+        let line = std::str::from_utf8(&bytes).ok().map(|text| {
+            let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+            text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text)
+        });
         match line.filter(|line| !line.contains(['\n', '\0'])) {
-            Some(line) => Self::new(line.strip_suffix('\r').unwrap_or(line)),
+            Some(line) => Self::new(line),
             None => Self(bytes),
         }
     }

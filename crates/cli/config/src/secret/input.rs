@@ -11,8 +11,8 @@ use synod_operation::{Failure, FailureKind};
 use synod_secrets::SecretValue;
 use synod_sys::terminal::RawInput;
 
-/// Enough to detect a value that is too large even without its line ending.
-const READ_BYTES_MAX: usize = SecretValue::BYTES_MAX + 3;
+/// Enough to detect a value that is too large even without its byte order mark and line ending.
+const READ_BYTES_MAX: usize = SecretValue::BYTES_MAX + 6;
 
 const CTRL_C: u8 = 3;
 const CTRL_D: u8 = 4;
@@ -26,7 +26,7 @@ pub(super) struct ValueArgs {
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Keep the line ending of a single line of text
+    /// Keep the line ending and byte order mark of a single line of text
     #[arg(long)]
     raw: bool,
 
