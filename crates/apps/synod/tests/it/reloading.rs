@@ -27,7 +27,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         if os.path.exists("refuse"):
-            return self.reply(500, "bad key " + read("tls/key"))
+            return self.reply(500, "bad key " + read("tls/key") + " in" + " a path" * 20 + ": the cause")
         load()
         self.reply(204, "")
 
@@ -120,6 +120,7 @@ fn next_daemon_completes_failed_reload() {
     let (instance, file) = (home.instance("http"), files(&home, "http").join("value"));
     let failed = home.shell("printf v2 >new; synod config set value --file new");
     failed.expect_stderr("returned 500: bad key ${secret.key}");
+    failed.expect_stderr("a path: the cause");
 
     set_value(&home, "v3", "--no-wait");
     wait_until(|| fs::read_to_string(&file).is_ok_and(|text| text == "v3"));

@@ -28,6 +28,8 @@ const BODY_TIMEOUT: Duration = Duration::from_millis(50);
 const POST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of a quoted response body.
 const QUOTE_CHARS_MAX: usize = 120;
+/// The same for a reload, whose error often has long paths before the cause.
+const RELOAD_QUOTE_CHARS_MAX: usize = 400;
 
 /// A failed probe attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,11 +184,11 @@ impl ProbeTarget {
     }
 
     /// Formats the start of a response body, to be appended after the status code.
-    async fn quote_body(&self, body: &str) -> String {
+    async fn quote_body(&self, body: &str, chars_max: usize) -> String {
         let Some(line) = body.trim().lines().next() else { return String::new() };
         // Mask first: a value that is cut in half would not be found.
         let line = self.mask(line.to_owned()).await;
-        let quoted: String = line.chars().take(QUOTE_CHARS_MAX).collect();
+        let quoted: String = line.chars().take(chars_max).collect();
         format!(": {quoted}")
     }
 
@@ -245,7 +247,8 @@ impl ProbeTarget {
         if successful.contains(&status) {
             return Ok(address);
         }
-        let quote = self.quote_body(&response.body_start(BODY_TIMEOUT).await).await;
+        let chars_max = if method == "POST" { RELOAD_QUOTE_CHARS_MAX } else { QUOTE_CHARS_MAX };
+        let quote = self.quote_body(&response.body_start(BODY_TIMEOUT).await, chars_max).await;
         Err(HealthCheckError::unhealthy(format!("returned {status}{quote}")))
     }
 
