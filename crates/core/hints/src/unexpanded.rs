@@ -120,6 +120,7 @@ fn equivalent_reference(app: &App, service: &Service, name: &str) -> Option<Stri
         |other: &&String| name.strip_suffix("_URL").is_some_and(|own| own == variable_name(other));
     match name {
         "SYNOD_APP" => Some("${app.name}".to_owned()),
+        "SYNOD_FILES" => Some("${instance.files}".to_owned()),
         "SYNOD_INSTANCE" => Some("${instance.id}".to_owned()),
         "SYNOD_SLOT" => Some("${instance.slot}".to_owned()),
         // These are set per instance, whereas `${env.NAME}` reads the environment of `synod up`.

@@ -25,6 +25,7 @@ pub(crate) struct ManifestOutline<'a> {
 pub(crate) struct OutlineService<'a> {
     pub(crate) name: &'a str,
     pub(crate) kind: Kind,
+    pub(crate) has_files: bool,
     /// In manifest order. Includes invalid ports, so that a reference to one causes no second
     /// error.
     pub(crate) ports: Vec<OutlinePort<'a>>,
@@ -42,7 +43,8 @@ impl<'a> ManifestOutline<'a> {
             let name = entry.key.as_str();
             let kind = entry.node.get("kind").map_or(Kind::Service, |node| read_kind(reader, node));
             let ports = entry.node.get("ports").map(|node| read_ports(reader, node));
-            (name, OutlineService { name, kind, ports: ports.unwrap_or_default() })
+            let has_files = entry.node.get("files").is_some_and(|node| !node.entries().is_empty());
+            (name, OutlineService { name, kind, has_files, ports: ports.unwrap_or_default() })
         };
         Self {
             services: services.iter().map(outline).collect(),

@@ -46,6 +46,11 @@ impl ServiceScope<'_> {
         let keys: Vec<&str> = reference.split('.').collect();
         match keys.as_slice() {
             ["app", "name"] => Ok(TemplateSegment::AppName),
+            ["instance", "files"] if self.service.has_files => Ok(TemplateSegment::InstanceFiles),
+            ["instance", "files"] => Err((
+                "this service has no files".to_owned(),
+                r#"add files = { "shop.yaml" = "config.NAME" }"#.to_owned(),
+            )),
             ["instance", "id"] => Ok(TemplateSegment::InstanceId),
             ["instance", "slot"] => Ok(TemplateSegment::InstanceSlot),
             ["instance", "port"] => {
@@ -73,6 +78,7 @@ impl ServiceScope<'_> {
             [name] if is_shell_variable(name) => {
                 let intended = match (*name, self.service.ports.is_empty()) {
                     ("PORT", false) => "instance.port".to_owned(),
+                    ("SYNOD_FILES", _) => "instance.files".to_owned(),
                     _ => format!("env.{name}"),
                 };
                 let message =
@@ -172,7 +178,8 @@ const SHELL_VARIABLE_HELP: &str = "${env.NAME} reads the environment of `synod u
      $NAME or $${NAME}";
 const REFERENCE_HELP: &str = "references are ${vars.NAME}, ${env.NAME}, ${config.NAME.KEY}, \
      ${secret.NAME}, ${app.name}, ${daemon.dir}, ${instance.id}, \
-     ${instance.slot}, ${instance.port}, ${service.NAME.url}, ${service.NAME.PORT.url} and \
+     ${instance.slot}, ${instance.port}, ${instance.files}, \
+     ${service.NAME.url}, ${service.NAME.PORT.url} and \
      ${route.NAME.url}, the last three also with host or port instead of url";
 
 fn parse_endpoint_part(part: &str) -> Result<EndpointPart, (String, String)> {

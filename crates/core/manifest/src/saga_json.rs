@@ -36,7 +36,15 @@ fn outline<'a>(app: &'a App, placeholder: &'a TomlNode) -> ManifestOutline<'a> {
         let ports = service.ports.iter().cloned();
         let ports = ports.map(|port| OutlinePort { port, node: placeholder }).collect();
         let name = service.name.as_str();
-        (name, OutlineService { name, kind: service.kind, ports })
+        (
+            name,
+            OutlineService {
+                name,
+                kind: service.kind,
+                has_files: !service.files.is_empty(),
+                ports,
+            },
+        )
     });
     let routes = app.routes.keys().map(String::as_str).collect();
     let sagas = app.sagas.keys().map(String::as_str).collect();

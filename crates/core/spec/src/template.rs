@@ -84,6 +84,8 @@ pub enum TemplateSegment {
         /// The value to use if the variable is unset or empty.
         default: Option<String>,
     },
+    /// `${instance.files}`: the directory `$SYNOD_FILES`.
+    InstanceFiles,
     InstanceId,
     /// `${instance.port}` or `${instance.port.<name>}`: the instance's own port.
     InstancePort {
@@ -121,6 +123,7 @@ impl fmt::Display for TemplateSegment {
             Self::Config { name, key } => write!(f, "${{config.{name}.{key}}}"),
             Self::Env { name, default: None } => write!(f, "${{env.{name}}}"),
             Self::Env { name, default: Some(default) } => write!(f, "${{env.{name}:-{default}}}"),
+            Self::InstanceFiles => f.write_str("${instance.files}"),
             Self::InstanceId => f.write_str("${instance.id}"),
             Self::InstancePort { port } => write!(f, "${{instance.port.{port}}}"),
             Self::InstanceSlot => f.write_str("${instance.slot}"),

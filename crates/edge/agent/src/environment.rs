@@ -173,7 +173,9 @@ impl EnvironmentBuilder<'_> {
             match segment {
                 TemplateSegment::AppName => text.push_str(&self.app.name),
                 // `ResolvedValues::substitute` has replaced these.
-                TemplateSegment::Config { .. } | TemplateSegment::Secret { .. } => {}
+                TemplateSegment::Config { .. }
+                | TemplateSegment::InstanceFiles
+                | TemplateSegment::Secret { .. } => {}
                 TemplateSegment::Env { name, default } => {
                     let set = self.inherited.get(name).filter(|value| !value.is_empty());
                     text.push_str(set.or(default.as_ref()).map_or("", String::as_str));

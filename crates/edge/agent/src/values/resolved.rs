@@ -11,7 +11,7 @@ use synod_spec::{FileSource, Service, TemplateSegment};
 use synod_store::BoxFuture;
 use tokio::time::timeout;
 
-use super::ValueSource;
+use super::{ValueDirectory, ValueSource};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Encloses a reference to a secret in a recorded variable. No real variable can contain it.
@@ -70,7 +70,11 @@ impl ResolvedValues {
 
     /// Replaces references to configurations with their values, and references to secrets with
     /// placeholders for [`SecretTexts::fill`]. The values must have been fetched for `service`.
-    pub(crate) fn substitute(&self, mut service: Service) -> io::Result<Service> {
+    pub(crate) fn substitute(
+        &self,
+        mut service: Service,
+        directory: Option<&ValueDirectory>,
+    ) -> io::Result<Service> {
         let templates = service.run.iter_mut().chain(service.env.values_mut());
         for segment in templates.flat_map(|template| &mut template.segments) {
             let text = match &*segment {
@@ -85,6 +89,9 @@ impl ResolvedValues {
                     let reference = reference(name, *previous);
                     check_variable(&format!("secret {name}"), &self.secrets[&reference])?;
                     format!("{DELIMITER}{reference}{DELIMITER}")
+                }
+                TemplateSegment::InstanceFiles => {
+                    directory.map(ValueDirectory::files).unwrap_or_default().display().to_string()
                 }
                 _ => continue,
             };

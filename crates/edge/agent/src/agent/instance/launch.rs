@@ -94,16 +94,16 @@ impl InstanceTask {
         let caller_env = self.context.environments.load(assignment.job.environment.as_ref());
         let caller_env = caller_env.map_err(InstanceStartError::EnvironmentUnreadable)?;
         let user = run_as.map(|run_as| &run_as.user);
-        let substituted = values.substitute(caller_env.substitute(service));
+        let credentials = run_as.and_then(ServiceUser::credentials);
+        let directory = ValueDirectory::choose(&self.context.data_dir, service, credentials);
+        let directory = directory.map_err(InstanceStartError::Values)?;
+        let substituted = values.substitute(caller_env.substitute(service), directory.as_ref());
         let substituted = substituted.map_err(InstanceStartError::Values)?;
         let Some((command, mut environment)) =
             self.resolve_command(assignment, &substituted, &caller_env, &ports, user).await
         else {
             return Ok(None);
         };
-        let credentials = run_as.and_then(ServiceUser::credentials);
-        let directory = ValueDirectory::choose(&self.context.data_dir, service, credentials);
-        let directory = directory.map_err(InstanceStartError::Values)?;
         self.write_values(directory.clone(), values).map_err(InstanceStartError::Values)?;
         if let Some(directory) = directory.as_ref().filter(|_| !service.files.is_empty()) {
             environment.insert(FILES_VARIABLE.to_owned(), directory.files().display().to_string());
