@@ -136,8 +136,14 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let baseline = reload::FileBaseline::new(session, args, &app);
     let mut request = read_request(session, app.clone())?;
     (request.apply.force, request.message) = (args.force, args.message.clone());
-    let applied = apply(session, request, &app, build_lock, policy, &mut interrupts).await?;
-    let AppliedApp { client, sources, .. } = applied;
+    let socket = session.data_dir.socket();
+    let had_daemon = socket.exists();
+    let applied = apply(session, request, &app, build_lock, policy, &mut interrupts).await;
+    if !had_daemon && applied.as_ref().is_err_and(|error| kind_of(error) == FailureKind::Usage) {
+        // The refusal is the error to report.
+        let _ = launch::shutdown_if_idle(&AdminClient::new(&socket), &session.data_dir).await;
+    }
+    let AppliedApp { client, sources, .. } = applied?;
     crate::console::print_app_link(&client, &name, &session.terminal).await;
     let Some(mut watcher) = watch_app(session, &client, &name).await? else {
         return Ok(if args.detach { Exit::Failed } else { Exit::Success });
@@ -290,6 +296,11 @@ async fn apply(
     plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
     add_secret_notes(&request, &mut plan);
     terminal.info(&plan.to_string());
+    let App { configs, secrets, .. } = &request.apply.app;
+    // Other apps keep the output of earlier versions.
+    if let Some(release) = plan.release.filter(|_| !configs.is_empty() || !secrets.is_empty()) {
+        terminal.info(&format!("recorded release {release}"));
+    }
     // Listing apps makes the daemon read every instance. Skip it for an empty plan, which rules out
     // a rename.
     if !plan.is_empty() {

@@ -20,7 +20,7 @@ impl CliSession {
     #[must_use]
     pub fn author(&self) -> Option<String> {
         let mut names = ["USER", "LOGNAME"].into_iter().flat_map(std::env::var);
-        names.find(|name| !name.is_empty())
+        names.find(|name| !name.is_empty()).or_else(local_user_name)
     }
 
     /// Runs `request`, and retries it if the daemon exits or restarts meanwhile. `request` must be
@@ -28,6 +28,14 @@ impl CliSession {
     pub async fn with_retry<T>(&self, request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         synod_daemon::launch::retry_across_restarts(&self.data_dir, &self.terminal, request).await
     }
+}
+
+/// Looks up the current user. Containers and CI jobs often set no `USER`.
+fn local_user_name() -> Option<String> {
+    let id = synod_sys::user::id().to_string();
+    let users = std::fs::read_to_string("/etc/passwd").ok()?;
+    let entry = users.lines().find(|line| line.split(':').nth(2) == Some(&id))?;
+    entry.split(':').next().map(str::to_owned)
 }
 
 /// Like [`block_on`], but adds a hint to the error if the daemon's store is unreachable.

@@ -65,7 +65,9 @@ fn changes_are_checked_versioned_and_undone() {
     for (code, script, expected) in [
         (2, "synod config set shop.limit many", "line 2: limit: want integer"),
         (2, "printf 'limit: x\nrate: 6' | synod config set shop --file -", "line 2: rate"),
-        (2, "synod config set shop 'rate: 1'", "api"),
+        (2, "echo 'rate: 1' | synod config set shop --file -", "api"),
+        (2, "synod config set shop shop.yaml", "`shop --file FILE`"),
+        (2, "synod config set shop limit=5", "`shop.KEY VALUE`"),
         (2, "true | synod config set shop --file -", "is empty"),
         (2, "yes | synod config set shop --file -", "limit of 256"),
         (2, "synod config set shop. 1", "NAME.KEY"),
@@ -98,6 +100,33 @@ fn changes_are_checked_versioned_and_undone() {
     run(home, 0, "synod down --all; synod config rollback shop 1");
     assert_eq!(stdout(home, "synod config get shop"), BASE);
     home.expect_nothing_running();
+}
+
+#[test]
+fn likely_mistakes_are_reported() {
+    let home = &shop();
+    let manifest = format!("{SHOP}[config.text]\nvalue = 'a'\n{}", service("api", "text"));
+    home.manifest("app.toml", &manifest);
+    run(home, 0, "USER= LOGNAME= synod up --detach");
+    assert!(stdout(home, "synod config history shop").contains(stdout(home, "id -un").trim()));
+    run(home, 2, "synod config set text shop.yaml").expect_stderr("add `--file`");
+    run(home, 0, "synod config set shop.rate 1,20").expect_stderr("is now a string");
+    home.manifest("app.toml", &(manifest + "env.FILE = '${SYNOD_FILES}/a'"));
+    run(home, 2, "synod check").expect_stderr("did you mean ${instance.files}");
+}
+
+#[test]
+fn a_reference_gives_the_path_of_a_file() {
+    let home = &TestHome::new();
+    let manifest = "app = 'a'\n[secret.key]\n[service.copy]\nkind = 'task'\n\
+                    run = 'cp ${instance.files}/key copied'\n";
+    home.manifest("app.toml", manifest);
+    run(home, 2, "synod check").expect_stderr("has no files");
+    home.manifest("app.toml", &format!("{manifest}files.key = 'secret.key'"));
+    run(home, 2, "synod up --detach").expect_stderr("has no value");
+    home.expect_nothing_running();
+    run(home, 0, "echo x | synod secret set key; synod up --detach").expect_stderr("release 1");
+    assert_eq!(stdout(home, "cat copied"), "x");
 }
 
 #[test]

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use clap::Args;
 use synod_api::{ConfigChangeResponse, ConfigDetails, ConfigRollbackBody, ConfigSetBody};
-use synod_document::{CONTENT_BYTES_MAX, Layout};
+use synod_document::{CONTENT_BYTES_MAX, ConfigContent, Layout};
 use synod_operation::{Failure, FailureKind, kind_of};
+use synod_spec::ConfigFormat;
 use synod_term::Exit;
 
 use super::{ConfigContext, ConfigPath, parse_path};
@@ -37,7 +38,7 @@ pub(super) struct SetArgs {
     #[arg(value_name = "NAME[.KEY]", value_parser = parse_path)]
     path: ConfigPath,
 
-    /// The key's new value; without a key, the whole document
+    /// The key's new value; without a key, the whole of a plain-text configuration
     #[arg(required_unless_present = "file", allow_negative_numbers = true)]
     value: Option<String>,
 
@@ -72,11 +73,30 @@ pub(super) async fn set(context: &ConfigContext<'_>, args: &SetArgs) -> Result<E
     };
     let change = ConfigChange { context, name, args: &args.change };
     let profile = args.profile.as_deref();
+    if key.is_empty() && args.file.is_none() && !value.is_empty() {
+        check_inline_document(&change, &value).await?;
+    }
     let response = match key.is_empty() {
         true => change.store(profile, &value, args.change.if_version).await?,
         false => set_key(&change, profile, key, &value).await?,
     };
     change.finish(&response).await
+}
+
+/// Refuses `set NAME FILE` and `set NAME KEY=VALUE`. Both arguments are valid documents in most
+/// formats, and would replace the whole configuration.
+async fn check_inline_document(change: &ConfigChange<'_>, value: &str) -> Result<()> {
+    let name = change.name;
+    let remedy = if change.read_current().await?.content.format != ConfigFormat::Text {
+        format!("write `{name}.KEY VALUE` to set one key, or `{name} --file FILE` to replace all")
+    } else if Path::new(value).is_file() {
+        "add `--file` to store that file, or pipe the text into `--file -`".to_owned()
+    } else {
+        return Ok(());
+    };
+    let label = change.context.label(name);
+    let message = format!("the argument would replace all of {label}; {remedy}");
+    Err(Failure::new(FailureKind::Usage, message).into())
 }
 
 async fn set_key(
@@ -104,7 +124,7 @@ async fn try_set_key(
 ) -> Result<ConfigChangeResponse> {
     let ConfigChange { context, name, .. } = change;
     let ConfigDetails { info, mut content, .. } = change.read_current().await?;
-    let is_new = content.lookup(key).is_err();
+    let before = lookup_json(&content, key);
     let layout = content.set_key(profile, key, value);
     let layout = layout.map_err(|error| context.failure(FailureKind::Usage, name, &error))?;
     let response = change.store(profile, content.layer(profile)?, Some(info.version)).await?;
@@ -121,10 +141,19 @@ async fn try_set_key(
         (_, Some(winner)) if profile != Some(winner) => context.info(&format!(
             "warning: the active profile {winner} overrides `{key}`; add `--profile {winner}` to change what services get"
         )),
-        _ if is_new => context.info(&format!("note: `{key}` is a new key")),
+        _ if before.is_none() => context.info(&format!("note: `{key}` is a new key")),
+        _ if before.is_some_and(|old| !old.is_string() && !old.is_null())
+            && lookup_json(&content, key).is_some_and(|new| new.is_string()) =>
+        {
+            context.info(&format!("warning: `{key}` changed its type, and is now a string"));
+        }
         _ => {}
     }
     Ok(response)
+}
+
+fn lookup_json(content: &ConfigContent, key: &str) -> Option<serde_json::Value> {
+    content.parse().ok()?.lookup_json(key).ok()
 }
 
 pub(super) async fn roll_back(context: &ConfigContext<'_>, args: &RollbackArgs) -> Result<Exit> {
