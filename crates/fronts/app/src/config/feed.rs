@@ -98,7 +98,8 @@ impl ConfigFeed {
         self.snapshot()?.get(name).cloned().ok_or_else(|| {
             let app = &self.app;
             let detail = format!(
-                "app {app} declares no config {name:?}; add it to the manifest and run `synod up`"
+                "app {app} declares no configuration {name:?}; add it to the manifest and run \
+                 `synod up`"
             );
             Problem::new(ProblemKind::ConfigNotFound, detail)
         })
