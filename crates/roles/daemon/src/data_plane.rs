@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::app_server;
 use crate::gateway_port::PortChoice;
+use crate::gateway_store::GatewayStore;
 use crate::options::DaemonOptions;
 use crate::store_handle::StoreHandle;
 
@@ -413,7 +414,7 @@ async fn store_listener(
     tasks: &Tasks,
 ) -> Result<FrontServer> {
     let front = synod_native::NativeFront::new(
-        store_handle.store.clone(),
+        Arc::new(GatewayStore(store_handle.store.clone())),
         store_handle.cluster.clone(),
         tasks,
     )

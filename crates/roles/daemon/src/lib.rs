@@ -13,6 +13,7 @@ mod events;
 mod flight_recorder;
 mod gateway_port;
 pub mod gateway_process;
+mod gateway_store;
 pub mod launch;
 mod measurements;
 mod member_tracker;

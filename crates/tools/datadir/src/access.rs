@@ -85,6 +85,38 @@ pub fn is_loopback_url(url: &str) -> bool {
 mod tests {
     use super::*;
 
+    fn access_with_password(directory: &Path) -> ClusterAccess {
+        let file = directory.join("password");
+        fs::write(&file, "secret\n").expect("written");
+        ClusterAccess { user: Some(("me".into(), file)), ..ClusterAccess::default() }
+    }
+
+    #[test]
+    fn remote_password_requires_tls() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let access = access_with_password(directory.path());
+        for remote in ["192.0.2.1:2379", "etcd.example:2379", "0.0.0.0:2379"] {
+            let members = ["127.0.0.1:2379".into(), remote.into()];
+            let error = access.user(&members).map(drop).expect_err(remote);
+            let failure = error.downcast_ref::<Failure>().expect("a failure");
+            assert_eq!(failure.kind, FailureKind::Usage);
+            for part in [remote, "unencrypted", "?cacert=FILE", "--source-cacert"] {
+                assert!(failure.message.contains(part), "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn allows_password_on_loopback_or_with_tls() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut access = access_with_password(directory.path());
+        for (member, cacert) in [("127.0.0.1:2379", None), ("etcd.example:2379", Some("ca.pem"))] {
+            access.cacert = cacert.map(PathBuf::from);
+            let login = access.user(&[member.into()]).expect(member).expect("a login");
+            assert_eq!(login.password, "secret");
+        }
+    }
+
     #[test]
     fn detects_loopback_addresses() {
         for member in ["127.0.0.1:1", "127.1.2.3:1", "[::1]:1", "localhost:1"] {

@@ -74,6 +74,9 @@ async fn uses_etcd_store_with_auth() {
     unauthorized.expect_stderr("permission denied");
     let store = format!("{tls_url}&user=root&password-file={password}");
     home.run(["up", manifest, "--detach", "--store", &store]).expect_code(0);
+    // The gateway records its addresses in the store, which has no client sessions.
+    let (status, body) = home.get("api.guest.localhost", "/");
+    assert_eq!(status, 200, "{body}");
     for table in ["[config.limit]\nvalue = '1'", "[secret.db]\ngenerate = '16B'"] {
         home.manifest("guest.toml", &format!("{APP}\n{table}"));
         let refused = home.run(["up", manifest, "--detach"]);
@@ -87,24 +90,6 @@ async fn uses_etcd_store_with_auth() {
     home.run(["daemon", "stop"]).expect_code(0);
     home.run(["down", "guest"]).expect_code(0);
     home.expect_nothing_running();
-}
-
-#[test]
-fn remote_password_requires_tls() {
-    let home = TestHome::new();
-    let manifest = home.manifest("guest.toml", APP);
-    std::fs::write(home.path("password"), "secret").expect("written");
-    // 0.0.0.0 is local in practice, but does not count as loopback.
-    let store = "etcd://0.0.0.0:1?user=me&password-file=password";
-    let up = ["up", manifest.to_str().expect("text"), "--detach", "--store", store];
-    let user = ["--source-user", "me", "--source-password-file", "password"];
-    let migrate = [&["migrate", "etcd://0.0.0.0:1"][..], &user].concat();
-    for (args, remedy) in [(&up[..], "?cacert=FILE"), (&migrate, "--source-cacert")] {
-        let output = home.run(args);
-        output.expect_code(2);
-        output.expect_stderr("unencrypted");
-        output.expect_stderr(remedy);
-    }
 }
 
 #[test]
