@@ -8,7 +8,7 @@ use synod_spec::ConfigFormat;
 use synod_text::{did_you_mean, format_size};
 
 use crate::edit::{self, Layout, NewValue};
-use crate::node::Node;
+use crate::node::{Node, NodeKind};
 use crate::{DocumentError, Layer, format_name, schema, syntax, unified_diff};
 
 /// The limit on all layers and the schema together. JSON escapes make a text at most six times as
@@ -110,9 +110,19 @@ impl ConfigContent {
     /// Null and empty collections become empty strings. A number whose spelling JSON would change,
     /// such as `1.10`, becomes a string.
     pub fn properties(&self, profile: Option<&str>) -> Result<Vec<(String, Value)>, DocumentError> {
-        let root = self.parse_layer(profile)?;
+        Ok(Self::flatten(&self.parse_layer(profile)?))
+    }
+
+    /// Like [`Self::properties`], for the active profiles merged without the base.
+    pub fn active_properties(&self) -> Result<Vec<(String, Value)>, DocumentError> {
+        Ok(Self::flatten(&self.merge_over(Node::new(NodeKind::Map(Vec::new()), 1, None))?))
+    }
+
+    fn flatten(root: &Node) -> Vec<(String, Value)> {
         let mut leaves = Vec::new();
         root.flatten(String::new(), &mut leaves);
+        // `a.b` and `a: {b}` give the same key. The later layer must come last to win.
+        leaves.sort_by_key(|(_, node)| node.layer);
         let value = |node: &Node| match node.scalar().map(|scalar| (&scalar.json, &scalar.text)) {
             None | Some((Value::Null, _)) => "".into(),
             Some((Value::Number(number), text)) if number.to_string() != *text => {
@@ -120,7 +130,7 @@ impl ConfigContent {
             }
             Some((json, _)) => json.clone(),
         };
-        Ok(leaves.into_iter().map(|(key, node)| (key, value(node))).collect())
+        leaves.into_iter().map(|(key, node)| (key, value(node))).collect()
     }
 
     /// Sets `key` in one layer. The result is not checked against the schema.
@@ -194,7 +204,10 @@ impl ConfigContent {
     }
 
     fn merge(&self) -> Result<Node, DocumentError> {
-        let mut root = self.parse_layer(None)?;
+        self.merge_over(self.parse_layer(None)?)
+    }
+
+    fn merge_over(&self, mut root: Node) -> Result<Node, DocumentError> {
         for (name, layer) in self.active.iter().zip(1..) {
             let mut overlay = self.parse_layer(Some(name))?;
             overlay.set_layer(layer);

@@ -133,7 +133,7 @@ fn readers_receive_changes() {
     assert_eq!(resume(newest_id).next_block(), ": keep-alive\n");
 
     let spring = shop.get("spring/prices/default/main", "", 200).text();
-    assert!(spring.contains(r#"[{"name":"synod:prices","source":{"tea":5}}]"#), "{spring}");
+    assert!(spring.contains(r#"{"name":"synod:prices","source":{"tea":5}}"#), "{spring}");
     shop.get("spring/prices/default/develop", "", 404);
     shop.get("spring/main/prices-default.yml", "", 404);
     shop.get("spring/motd/default", "", 422);

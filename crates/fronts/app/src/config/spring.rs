@@ -1,8 +1,13 @@
 //! The environment endpoint of Spring Cloud Config: `/{application}/{profiles}[/{label}]`.
 //!
-//! An application is a configuration, and each layer is one property source. The client merges the
+//! An application is a configuration, and its layers are property sources. The client merges the
 //! sources and resolves placeholders. It requests the protocol's second version, which adds the
 //! origin of each value, but also accepts the plain values of the first.
+//!
+//! A refresh replaces sources by name, and never removes one. So the names depend only on the
+//! request, and a layer that does not exist is an empty source.
+
+use std::collections::BTreeSet;
 
 use axum::Extension;
 use axum::extract::{Path, State};
@@ -11,13 +16,24 @@ use serde_json::Value;
 use synod_rest::{Json, Problem, ProblemKind};
 use synod_spec::ConfigFormat;
 
-use super::feed::{ConfigFeed, ConfigSnapshot};
-use super::rendered::{RenderedConfig, unreadable};
+use crate::config_feed::rendered::{RenderedConfig, unreadable};
+use crate::config_feed::{ConfigFeed, ConfigSnapshot};
 use crate::scope::TokenIdentity;
 use crate::state::AppApi;
 
 /// The configuration that applies to every application.
 const SHARED_CONFIG: &str = "application";
+
+/// The limit on each list in the path. A response has a source for every pair of their items.
+const LIST_ITEMS_MAX: usize = 64;
+
+#[derive(Clone, Copy)]
+enum SourceLayer<'a> {
+    /// The manifest's active profiles, merged.
+    Active,
+    Base,
+    Profile(&'a str),
+}
 
 /// `application` and `profiles` are comma-separated lists, in which later items override earlier ones.
 #[derive(Deserialize)]
@@ -56,7 +72,7 @@ pub(super) async fn read(
     Path(path): Path<SpringPath>,
 ) -> Result<Json<SpringEnvironment>, Problem> {
     check_supported(&path)?;
-    let snapshot = ConfigFeed::open(&api, &caller.app).await?.snapshot()?;
+    let snapshot = ConfigFeed::open(api.config_feeds(), &caller.app).await?.snapshot()?;
     environment(path, &snapshot).map(Json)
 }
 
@@ -71,47 +87,50 @@ fn check_supported(path: &SpringPath) -> Result<(), Problem> {
         let detail = "merged files are not served here; read /v1/config/NAME instead";
         return Err(Problem::new(ProblemKind::EndpointNotFound, detail));
     }
+    if split_list(&path.application).count().max(split_list(&path.profiles).count())
+        > LIST_ITEMS_MAX
+    {
+        let detail = format!("request at most {LIST_ITEMS_MAX} applications, and as many profiles");
+        return Err(Problem::new(ProblemKind::Unsupported, detail));
+    }
     Ok(())
 }
 
 /// Orders the layers as Spring does: by profile first, and then by application. The manifest's
-/// active profiles rank between the requested profiles and the bases. Unknown names add no source.
+/// active profiles rank between the requested profiles and the bases.
 fn environment(path: SpringPath, snapshot: &ConfigSnapshot) -> Result<SpringEnvironment, Problem> {
-    let mut remaining = snapshot.clone();
-    let names = split_list(&path.application).rev().chain([SHARED_CONFIG]);
-    let configs: Vec<_> = names.filter_map(|name| remaining.remove_entry(name)).collect();
-    let requested = split_list(&path.profiles).rev().flat_map(|profile| {
-        let matching =
-            configs.iter().filter(move |(_, config)| config.content.profiles.contains_key(profile));
-        matching.map(move |entry| (entry, Some(profile)))
-    });
-    let active = configs.iter().flat_map(|entry @ (_, config)| {
-        config.content.active.iter().rev().map(move |profile| (entry, Some(profile.as_str())))
-    });
-    let bases = configs.iter().map(|entry| (entry, None));
-    let mut property_sources = Vec::<SpringPropertySource>::new();
-    for ((name, config), profile) in requested.chain(active).chain(bases) {
-        // The client recognizes a profile's source by `,PROFILE` or `-PROFILE` in its name.
-        let suffix = profile.map(|profile| format!(",{profile}")).unwrap_or_default();
-        let name = format!("synod:{name}{suffix}");
-        if property_sources.iter().all(|source| source.name != name) {
+    let names = unique(split_list(&path.application).rev().chain([SHARED_CONFIG]));
+    let requested = unique(split_list(&path.profiles).rev()).into_iter().map(SourceLayer::Profile);
+    let mut property_sources = Vec::new();
+    for layer in requested.chain([SourceLayer::Active, SourceLayer::Base]) {
+        for name in &names {
+            let source = snapshot.get(*name).map(|config| properties(config, layer)).transpose()?;
+            let name = match layer {
+                SourceLayer::Active => format!("synod:{name}+active"),
+                SourceLayer::Base => format!("synod:{name}"),
+                // The client recognizes a profile's source by `,PROFILE` or `-PROFILE` in its name.
+                SourceLayer::Profile(profile) => format!("synod:{name},{profile}"),
+            };
             property_sources
-                .push(SpringPropertySource { name, source: properties(config, profile)? });
+                .push(SpringPropertySource { name, source: source.unwrap_or_default() });
         }
     }
-    let versions = configs.iter().map(|(name, config)| format!("{name}@{}", config.head.number));
+    let versions = names
+        .iter()
+        .filter_map(|name| Some(format!("{name}@{}", snapshot.get(*name)?.head.number)));
+    let version = versions.collect::<Vec<_>>().join(",");
     Ok(SpringEnvironment {
         profiles: split_list(&path.profiles).map(str::to_owned).collect(),
         name: path.application,
         label: path.label,
-        version: versions.collect::<Vec<_>>().join(","),
+        version,
         property_sources,
     })
 }
 
 fn properties(
     config: &RenderedConfig,
-    profile: Option<&str>,
+    layer: SourceLayer<'_>,
 ) -> Result<Vec<(String, Value)>, Problem> {
     let RenderedConfig { head, content, .. } = config;
     if content.format == ConfigFormat::Text {
@@ -122,7 +141,20 @@ fn properties(
         );
         return Err(Problem::new(ProblemKind::Unsupported, detail));
     }
-    content.properties(profile).map_err(|error| unreadable(head, &error))
+    let properties = match layer {
+        SourceLayer::Active => content.active_properties(),
+        SourceLayer::Base => content.properties(None),
+        SourceLayer::Profile(name) if content.profiles.contains_key(name) => {
+            content.properties(Some(name))
+        }
+        SourceLayer::Profile(_) => Ok(Vec::new()),
+    };
+    properties.map_err(|error| unreadable(head, &error))
+}
+
+fn unique<'a>(items: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
+    items.filter(|item| seen.insert(*item)).collect()
 }
 
 fn split_list(list: &str) -> impl DoubleEndedIterator<Item = &str> {
@@ -165,16 +197,25 @@ mod tests {
             ("unknown", "unknown", "application"),
             ("application", "dev,dev", "application,dev application"),
             ("a", "dev, eu", "a,eu application,eu a,dev application,dev a application"),
-            ("b", "default", "b,eu b application"),
-            ("b", "eu", "b,eu application,eu b application"),
-            ("a,b", "dev", "b,dev a,dev application,dev b,eu b a application"),
+            ("b", "default", "b+active b application"),
+            ("b", "eu", "b,eu application,eu b+active b application"),
+            ("a,b", "dev", "b,dev a,dev application,dev b+active b a application"),
         ] {
-            let path = SpringPath {
+            let path = || SpringPath {
                 application: application.into(),
                 profiles: profiles.into(),
                 label: None,
             };
-            let sources = environment(path, &snapshot).unwrap().property_sources;
+            let mut sources = environment(path(), &snapshot).unwrap().property_sources;
+            let removed = environment(path(), &ConfigSnapshot::new()).unwrap().property_sources;
+            assert!(
+                sources
+                    .iter()
+                    .map(|source| &source.name)
+                    .eq(removed.iter().map(|source| &source.name)),
+                "a refresh must replace every source"
+            );
+            sources.retain(|source| !source.source.is_empty());
             let names: Vec<_> =
                 sources.iter().map(|source| source.name.replace("synod:", "")).collect();
             assert_eq!(names.join(" "), expected, "{application}/{profiles}");
