@@ -25,7 +25,13 @@ impl NewValue {
     pub(crate) fn new(format: ConfigFormat, text: &str, old: Option<&Node>) -> Self {
         let old_string = old.and_then(Node::scalar).filter(|old| old.json.is_string());
         let keeps_type = |new: &Node| match old_string {
-            Some(old) => old.is_plain && new.to_json().is_string(),
+            Some(old) => {
+                old.is_plain
+                    && new.to_json().is_string()
+                    && (format != ConfigFormat::Yaml
+                        || is_typed_in_yaml_1_1(&old.text)
+                        || !is_typed_in_yaml_1_1(text))
+            }
             None => true,
         };
         if let Some(node) = parse_literal(format, text).filter(keeps_type) {
@@ -37,6 +43,13 @@ impl NewValue {
         };
         Self { node: Node::new(NodeKind::string(text), 1, None), literal }
     }
+}
+
+/// Returns whether a reader of YAML 1.1 may take unquoted `text` for a boolean, number or date.
+fn is_typed_in_yaml_1_1(text: &str) -> bool {
+    let is_numeric = |next: char| next.is_ascii_digit() || "+-.:_ TZ".contains(next);
+    ["y", "n", "yes", "no", "on", "off"].iter().any(|word| text.eq_ignore_ascii_case(word))
+        || (text.contains([':', '_', '-']) && text.chars().all(is_numeric))
 }
 
 /// Parses exactly one unquoted scalar, inline list or inline map.

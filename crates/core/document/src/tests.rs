@@ -161,6 +161,9 @@ fn sets_keys_in_place() {
         (Json, "{ \"a\":[1] }", "a", "[2, 3]", "{ \"a\":[2, 3] }"),
         (Toml, "[a] # c\nb = 1 # d", "a.b", "-2", "[a] # c\nb = -2 # d"),
         (Properties, "# c\na : x\\\n y\nb=1", "a", "é", "# c\na : \\u00e9\nb=1"),
+        (Yaml, "a: se", "a", "no", "a: \"no\""),
+        (Yaml, "a: noon", "a", "12:30", "a: \"12:30\""),
+        (Yaml, "a: yes", "a", "no", "a: no"),
         (Properties, "# c\na=1\\", "a.b", "2", "# c\na=1\\\n\na.b=2\n"),
     ] {
         let mut content = ConfigContent::new(format, text);
