@@ -28,7 +28,8 @@ pub fn send_reload_signal(main: Process, name: &str) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "none of its processes has a handler for SIG{name}; add one, or set reload = \"roll\""
+        "none of its processes has a handler for SIG{name}; install one before the service \
+         is ready (see `health.ready`), or set reload = \"roll\""
     )))
 }
 
