@@ -2,10 +2,8 @@
 //!
 //! Only `$SYNOD_URL` serves them. The admin API has its own routes for versions and changes.
 
-pub(crate) mod feed;
 mod headers;
 mod read;
-mod rendered;
 mod spring;
 
 use synod_rest::routes;

@@ -6,6 +6,7 @@
 //! These routes are hot. The entry points are not generic, so the handlers are compiled in this optimised crate.
 
 mod config;
+mod config_feed;
 mod events;
 mod front;
 mod prefetch;

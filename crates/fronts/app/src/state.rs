@@ -11,7 +11,7 @@ use synod_store::Store;
 use synod_task::Tasks;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::config::feed::ConfigFeeds;
+use crate::config_feed::ConfigFeeds;
 use crate::prefetch::Prefetcher;
 
 /// The limit on concurrent blocking queries and streams. Each holds a watch or a thread and a few
@@ -32,8 +32,7 @@ struct AppApiState {
     tasks: Tasks,
     wait_permits: Arc<Semaphore>,
     prefetcher: Prefetcher,
-    configs: ConfigStore,
-    config_feeds: ConfigFeeds,
+    config_feeds: Arc<ConfigFeeds>,
 }
 
 impl AppApi {
@@ -47,6 +46,7 @@ impl AppApi {
         configs: ConfigStore,
         tasks: Tasks,
     ) -> Self {
+        let config_feeds = ConfigFeeds::new(store.clone(), jobs.clone(), configs, tasks.clone());
         let (wait_permits, prefetcher) =
             (Arc::new(Semaphore::new(WAITS_MAX)), Prefetcher::default());
         Self {
@@ -58,8 +58,7 @@ impl AppApi {
                 tasks,
                 wait_permits,
                 prefetcher,
-                configs,
-                config_feeds: ConfigFeeds::new(),
+                config_feeds: Arc::new(config_feeds),
             }),
         }
     }
@@ -87,15 +86,7 @@ impl AppApi {
         &*self.state.store
     }
 
-    pub(crate) fn shared_store(&self) -> Arc<dyn Store> {
-        self.state.store.clone()
-    }
-
-    pub(crate) fn configs(&self) -> &ConfigStore {
-        &self.state.configs
-    }
-
-    pub(crate) fn config_feeds(&self) -> &ConfigFeeds {
+    pub(crate) fn config_feeds(&self) -> &Arc<ConfigFeeds> {
         &self.state.config_feeds
     }
 

@@ -16,9 +16,9 @@ use serde::Deserialize;
 use synod_rest::{Problem, QueryParams, WAIT_MAX, parse_wait};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::feed::ConfigFeed;
 use super::headers::{has_etag, prefers};
-use super::rendered::{RenderedConfig, Representation};
+use crate::config_feed::ConfigFeed;
+use crate::config_feed::rendered::{RenderedConfig, Representation};
 use crate::scope::TokenIdentity;
 use crate::state::AppApi;
 
@@ -60,7 +60,7 @@ pub(super) async fn read(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let wait = params.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default();
-    let feed = ConfigFeed::open(&api, &caller.app).await?;
+    let feed = ConfigFeed::open(api.config_feeds(), &caller.app).await?;
     let mut config = feed.config(&name)?;
     if prefers(&headers, "text/event-stream") {
         return Ok(sse_response(WaitingReader::new(api, feed, name)?, &headers));

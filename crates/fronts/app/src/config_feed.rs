@@ -4,22 +4,23 @@
 //! Concurrent reads share one check. Waiting readers never touch the store: one task watches it, and
 //! refreshes the snapshots that are in use.
 
+pub(crate) mod rendered;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
-use synod_config::ConfigWatch;
+use synod_config::{ConfigStore, ConfigWatch};
 use synod_controller::RangeWatcher;
-use synod_jobs::keys;
+use synod_jobs::{Jobs, keys};
 use synod_rest::{Problem, ProblemKind};
 use synod_spec::ConfigSource;
-use synod_store::{KeyRange, Revision, SYNOD};
-use synod_task::TaskKind;
+use synod_store::{KeyRange, Revision, SYNOD, Store};
+use synod_task::{TaskKind, Tasks};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 
-use super::rendered::RenderedConfig;
-use crate::state::AppApi;
+use rendered::RenderedConfig;
 
 /// The limit on long polls and streams. It leaves half of the front's connections to other calls.
 const WAITING_READERS_MAX: usize = 2048;
@@ -27,23 +28,40 @@ const WAITING_READERS_MAX: usize = 2048;
 const WATCH_TASK: TaskKind = TaskKind::long_running("config-watch");
 
 /// The configurations that an app declares, by the names in its manifest.
-pub(super) type ConfigSnapshot = BTreeMap<String, Arc<RenderedConfig>>;
+pub(crate) type ConfigSnapshot = BTreeMap<String, Arc<RenderedConfig>>;
 
 /// The feeds of all apps. Does nothing until the first read.
 pub(crate) struct ConfigFeeds {
+    store: Arc<dyn Store>,
+    jobs: Jobs,
+    configs: ConfigStore,
+    tasks: Tasks,
     by_app: Mutex<BTreeMap<String, Arc<ConfigFeed>>>,
     watch_started: OnceCell<()>,
     permits: Arc<Semaphore>,
 }
 
 impl ConfigFeeds {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        jobs: Jobs,
+        configs: ConfigStore,
+        tasks: Tasks,
+    ) -> Self {
         let permits = Arc::new(Semaphore::new(WAITING_READERS_MAX));
-        Self { by_app: Mutex::default(), watch_started: OnceCell::new(), permits }
+        Self {
+            store,
+            jobs,
+            configs,
+            tasks,
+            by_app: Mutex::default(),
+            watch_started: OnceCell::new(),
+            permits,
+        }
     }
 
     /// Acquires the permit that a reader must hold while it waits.
-    pub(super) fn wait_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
+    pub(crate) fn wait_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
         Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             let detail = format!(
                 "{WAITING_READERS_MAX} readers are waiting for configurations on this node; close \
@@ -66,7 +84,7 @@ impl ConfigFeeds {
 }
 
 /// The newest snapshot of one app. It keeps no older ones, so slow readers skip versions.
-pub(super) struct ConfigFeed {
+pub(crate) struct ConfigFeed {
     app: String,
     /// An error also reaches the waiting readers, which could otherwise miss a change.
     latest: watch::Sender<Result<Arc<ConfigSnapshot>, Problem>>,
@@ -76,11 +94,10 @@ pub(super) struct ConfigFeed {
 
 impl ConfigFeed {
     /// Returns a feed that has all changes that finished before this call.
-    pub(super) async fn open(api: &AppApi, app: &str) -> Result<Arc<Self>, Problem> {
-        let feeds = api.config_feeds();
-        feeds.watch_started.get_or_try_init(|| start_watch(api)).await?;
+    pub(crate) async fn open(feeds: &Arc<ConfigFeeds>, app: &str) -> Result<Arc<Self>, Problem> {
+        feeds.watch_started.get_or_try_init(|| start_watch(feeds)).await?;
         let feed = feeds.lock().entry(app.to_owned()).or_insert_with(|| Self::new(app)).clone();
-        feed.refresh(api).await;
+        feed.refresh(feeds).await;
         Ok(feed)
     }
 
@@ -90,11 +107,11 @@ impl ConfigFeed {
         Arc::new(Self { app: app.to_owned(), latest, refreshes_requested, loader })
     }
 
-    pub(super) fn snapshot(&self) -> Result<Arc<ConfigSnapshot>, Problem> {
+    pub(crate) fn snapshot(&self) -> Result<Arc<ConfigSnapshot>, Problem> {
         self.latest.borrow().clone()
     }
 
-    pub(super) fn config(&self, name: &str) -> Result<Arc<RenderedConfig>, Problem> {
+    pub(crate) fn config(&self, name: &str) -> Result<Arc<RenderedConfig>, Problem> {
         self.snapshot()?.get(name).cloned().ok_or_else(|| {
             let app = &self.app;
             let detail = format!(
@@ -106,14 +123,14 @@ impl ConfigFeed {
     }
 
     /// Waits until `is_known` no longer holds for a configuration, or it cannot be read. Cancel safe.
-    pub(super) async fn changed(&self, name: &str, is_known: impl Fn(&RenderedConfig) -> bool) {
+    pub(crate) async fn changed(&self, name: &str, is_known: impl Fn(&RenderedConfig) -> bool) {
         let mut updates = self.latest.subscribe();
         while self.config(name).is_ok_and(|config| is_known(&config)) {
             updates.changed().await.expect("the feed owns the sender");
         }
     }
 
-    async fn refresh(&self, api: &AppApi) {
+    async fn refresh(&self, feeds: &ConfigFeeds) {
         let ticket = self.refreshes_requested.fetch_add(1, Ordering::SeqCst);
         let mut loader = self.loader.lock().await;
         // A load that started after this request serves it too.
@@ -121,7 +138,7 @@ impl ConfigFeed {
             return;
         }
         let requested = self.refreshes_requested.load(Ordering::SeqCst);
-        let loaded = loader.load(api, &self.app, &self.snapshot().unwrap_or_default()).await;
+        let loaded = loader.load(feeds, &self.app, &self.snapshot().unwrap_or_default()).await;
         loader.refreshes_served = requested;
         let loaded = loaded.map(Arc::new);
         if loaded != self.snapshot() {
@@ -142,28 +159,28 @@ impl SnapshotLoader {
     /// Reads the current snapshot, and renders only the versions that `cached` lacks.
     async fn load(
         &mut self,
-        api: &AppApi,
+        feeds: &ConfigFeeds,
         app: &str,
         cached: &ConfigSnapshot,
     ) -> Result<ConfigSnapshot, Problem> {
-        let app_revision = api.jobs().app_revision(app).await?;
+        let app_revision = feeds.jobs.app_revision(app).await?;
         if app_revision != self.app_revision {
-            let specs = api.jobs().app(app).await?.configs;
+            let specs = feeds.jobs.app(app).await?.configs;
             self.sources = specs.into_iter().map(|(name, spec)| (name, spec.source)).collect();
             self.app_revision = app_revision;
         }
         let mut snapshot = ConfigSnapshot::new();
         for (name, source) in &self.sources {
             let head = match source {
-                ConfigSource::From { app, name } => api.configs().head(app, name),
-                ConfigSource::File(_) | ConfigSource::Value(_) => api.configs().head(app, name),
+                ConfigSource::From { app, name } => feeds.configs.head(app, name),
+                ConfigSource::File(_) | ConfigSource::Value(_) => feeds.configs.head(app, name),
             };
             let Some(head) = head.await? else { continue };
             let config = match cached.get(name).filter(|config| config.head == head) {
                 Some(config) => config.clone(),
                 None => {
                     let version =
-                        api.configs().get(&head.app, &head.name, Some(head.number)).await?;
+                        feeds.configs.get(&head.app, &head.name, Some(head.number)).await?;
                     Arc::new(RenderedConfig::new(head, version.content)?)
                 }
             };
@@ -173,33 +190,38 @@ impl SnapshotLoader {
     }
 }
 
-async fn start_watch(api: &AppApi) -> Result<(), Problem> {
-    let heads = api.configs().watch().await?;
-    api.tasks().spawn(WATCH_TASK, watch_store(api.clone(), heads));
+async fn start_watch(feeds: &Arc<ConfigFeeds>) -> Result<(), Problem> {
+    let heads = feeds.configs.watch().await?;
+    feeds.tasks.spawn(WATCH_TASK, watch_store(feeds.clone(), heads));
     Ok(())
 }
 
 /// Refreshes the feeds after each change of a configuration, or of a manifest and thus of `from`.
-async fn watch_store(api: AppApi, mut heads: ConfigWatch) {
+async fn watch_store(feeds: Arc<ConfigFeeds>, mut heads: ConfigWatch) {
     let manifests = [KeyRange::prefix(keys::APPS)];
-    let mut manifests = RangeWatcher::new(api.shared_store(), SYNOD, manifests);
+    let mut manifests = RangeWatcher::new(feeds.store.clone(), SYNOD, manifests);
     loop {
         tokio::select! {
             _ = heads.next() => {}
             _ = manifests.next() => {}
         }
-        let feeds = api.config_feeds().retain_used();
-        join_all(feeds.iter().map(|feed| feed.refresh(&api))).await;
+        let used = feeds.retain_used();
+        join_all(used.iter().map(|feed| feed.refresh(&feeds))).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use synod_controller::ControlKeyspace;
+    use synod_testkit::MemoryStore;
+
     use super::*;
 
-    #[test]
-    fn waiting_readers_are_limited() {
-        let feeds = ConfigFeeds::new();
+    #[tokio::test]
+    async fn waiting_readers_are_limited() {
+        let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
+        let configs = ConfigStore::new(ControlKeyspace::new(store.clone()));
+        let feeds = ConfigFeeds::new(store.clone(), Jobs::new(store), configs, Tasks::new());
         let mut permits: Vec<_> =
             (0..WAITING_READERS_MAX).map(|_| feeds.wait_permit().unwrap()).collect();
         assert_eq!(feeds.wait_permit().unwrap_err().kind, ProblemKind::Busy);

@@ -9,19 +9,19 @@ use synod_rest::{Problem, ProblemKind};
 use synod_spec::ConfigFormat;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-pub(super) struct RenderedConfig {
-    pub(super) head: ConfigHead,
-    pub(super) content: ConfigContent,
+pub(crate) struct RenderedConfig {
+    pub(crate) head: ConfigHead,
+    pub(crate) content: ConfigContent,
     /// The merged document in its own format.
-    pub(super) document: Representation,
-    pub(super) json: Representation,
-    pub(super) event_id: Bytes,
+    pub(crate) document: Representation,
+    pub(crate) json: Representation,
+    pub(crate) event_id: Bytes,
     /// A complete server-sent event.
-    pub(super) event: Bytes,
+    pub(crate) event: Bytes,
 }
 
 impl RenderedConfig {
-    pub(super) fn new(head: ConfigHead, content: ConfigContent) -> Result<Self, Problem> {
+    pub(crate) fn new(head: ConfigHead, content: ConfigContent) -> Result<Self, Problem> {
         let text = content.text().map_err(|error| unreadable(&head, &error))?;
         let value = content.value().map_err(|error| unreadable(&head, &error))?.to_string();
         // JSON escapes line breaks, so the document cannot end the event or add fields to it.
@@ -45,10 +45,10 @@ impl PartialEq for RenderedConfig {
     }
 }
 
-pub(super) struct Representation {
-    pub(super) content_type: HeaderValue,
-    pub(super) etag: HeaderValue,
-    pub(super) body: Bytes,
+pub(crate) struct Representation {
+    pub(crate) content_type: HeaderValue,
+    pub(crate) etag: HeaderValue,
+    pub(crate) body: Bytes,
 }
 
 impl Representation {
@@ -74,7 +74,7 @@ fn media_type(format: ConfigFormat) -> &'static str {
     }
 }
 
-pub(super) fn unreadable(head: &ConfigHead, error: &DocumentError) -> Problem {
+pub(crate) fn unreadable(head: &ConfigHead, error: &DocumentError) -> Problem {
     let ConfigHead { app, name, number, .. } = head;
     let detail = format!("cannot parse version {number} of configuration {app}/{name}: {error}");
     Problem::new(ProblemKind::UnreadableValue, detail)
