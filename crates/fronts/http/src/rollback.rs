@@ -13,7 +13,6 @@ use synod_placement::Bindings;
 use synod_releases::Release;
 use synod_releases::rollback::{default_target, fingerprints_to_apply, not_restored};
 use synod_rest::{AppName, Json, JsonBody, Problem, ProblemKind};
-use synod_spec::ConfigSource;
 
 use crate::api::AdminApi;
 use crate::apps;
@@ -43,7 +42,7 @@ pub(crate) async fn roll_back(
         body.programs.map(|RestartBody { builds, sources }| AppFingerprints { builds, sources });
     let newest = newest_versions(&api, &target).await?;
     let not_restored = not_restored(&target, &(&record).into(), &newest, on_disk.as_ref());
-    let mut request = deploy_request(&api, &target, &record, &on_disk.unwrap_or_default()).await?;
+    let mut request = deploy_request(&target, &record, &on_disk.unwrap_or_default());
     request.params.force = body.force;
     request.note = ChangeNote::new(body.author, body.message, synod_sys::clock::now_ms());
     let plan = match body.plan {
@@ -68,12 +67,11 @@ fn check_same_manifest(target: &Release, record: &AppRecord) -> Result<(), Probl
     Err(refusal(target, reason))
 }
 
-async fn deploy_request(
-    api: &AdminApi,
+fn deploy_request(
     target: &Release,
     record: &AppRecord,
     on_disk: &AppFingerprints,
-) -> Result<DeployRequest, Problem> {
+) -> DeployRequest {
     let app = &target.manifest.app;
     let AppFingerprints { builds, sources } =
         fingerprints_to_apply(&target.manifest, &record.into(), on_disk);
@@ -86,14 +84,7 @@ async fn deploy_request(
         on_save: false,
     });
     request.rollback_to = Some(target.summary.number);
-    for (name, config) in &app.configs {
-        let is_own = !matches!(config.source, ConfigSource::From { .. });
-        if is_own && let Some(binding) = target.summary.bindings.configs.get(name) {
-            let old = api.deployer().configs().get(&app.name, name, Some(binding.version)).await?;
-            request.configs.insert(name.clone(), old.content);
-        }
-    }
-    Ok(request)
+    request
 }
 
 /// Returns the newest versions of the configurations and secrets that a release names.

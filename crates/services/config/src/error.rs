@@ -13,7 +13,7 @@ pub enum ConfigError {
     /// The sources are invalid only in combination with a layer that a command has changed.
     #[error(
         "configuration {app}/{name} would be invalid with the changes that `synod config` \
-         or a rollback made to it; correct them with \
+         made to it; correct them with \
          `synod config edit {name} --app {app}`, or edit the source file to replace them: {error}"
     )]
     InvalidWithEdits { app: String, name: String, error: DocumentError },

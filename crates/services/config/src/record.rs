@@ -27,6 +27,9 @@ pub struct ConfigVersion {
     pub number: u64,
     pub content: ConfigContent,
     pub note: ChangeNote,
+    /// The head's `sources` when this version was written.
+    #[serde(default)]
+    pub(crate) sources: BTreeMap<String, String>,
 }
 
 /// The stored form of a head. It is never deleted, so numbers are never reused.
@@ -94,8 +97,9 @@ mod tests {
         let note = ChangeNote::new(Some("ci".into()), Some("sale".into()), 5);
         let key = version_key("shop", "prices", 7);
         assert_eq!(key, "config-versions/shop/prices/00000000000000000007");
-        let golden = r#"{"number":7,"content":{"format":"yaml","base":"a: 1","profiles":{"prod":"a: 2"},"active":["prod"],"schema":"{}"},"note":{"author":"ci","message":"sale","at_ms":5}}"#;
-        check(&key, &ConfigVersion { number: 7, content: content(), note }, golden);
+        let golden = r#"{"number":7,"content":{"format":"yaml","base":"a: 1","profiles":{"prod":"a: 2"},"active":["prod"],"schema":"{}"},"note":{"author":"ci","message":"sale","at_ms":5},"sources":{"base":"e5"}}"#;
+        let sources = [("base".into(), "e5".into())].into();
+        check(&key, &ConfigVersion { number: 7, content: content(), note, sources }, golden);
     }
 
     /// With other digests, the first `up` after an upgrade would undo every `config set`.

@@ -70,15 +70,20 @@ fn rollback_restores_manifest_and_config_but_not_secrets() {
     check(&home, "synod release show; synod release show --output json", 0, &parts);
     check(&home, "synod rollback 1", 0, &["nothing to change"]);
 
-    // The manifest is applied again, but the unchanged configuration file is not.
+    // The manifest is applied again, together with its configuration file.
     check(&home, "synod up --detach", 0, &[]);
-    assert_eq!(variable(&home, "web", "ALL"), "hush2 1 hush-key");
+    assert_eq!(variable(&home, "web", "ALL"), "hush2 2 hush-key");
+
+    // A restored change by command still outlasts the unchanged file.
+    let set = "for n in 3 4; do echo limit: $n >new; synod config set main --file new; done";
+    check(&home, &format!("{set}; synod rollback; synod up --detach"), 0, &[]);
+    assert_eq!(variable(&home, "web", "ALL"), "hush2 3 hush-key");
 
     write_manifest(&home, &[&other]);
     check(&home, "synod up --detach; synod secret rm key", 0, &[]);
     check(&home, "! synod rollback", 0, &["synod secret set key"]);
     check(&home, "synod down; synod rollback", 3, &["`synod up`"]);
-    assert_eq!(causes(&home), "apply apply secret rollback apply apply");
+    assert_eq!(causes(&home), "apply apply secret rollback apply config config rollback apply");
     home.expect_nothing_running();
 }
 

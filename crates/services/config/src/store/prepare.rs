@@ -14,8 +14,6 @@ use crate::{ConfigError, ConfigVersion};
 /// A change by command. The next apply keeps it unless the source has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// Replaces the whole content, including the schema.
-    Replace(ConfigContent),
     /// Copies version `to`, by default the one before the current. The current schema stays.
     Rollback { to: Option<u64> },
     /// Replaces the base, or the layer of an existing profile.
@@ -112,6 +110,22 @@ impl ConfigStore {
         Ok(stored.write(content, sources, note))
     }
 
+    /// Prepares the return to version `number`, as if no apply had followed it. The next apply thus
+    /// takes the sources that have changed since then, together with their manifest.
+    ///
+    /// # Errors
+    /// Fails if the version does not exist.
+    pub async fn prepare_restore(
+        &self,
+        app: &str,
+        name: &str,
+        number: u64,
+        note: &ChangeNote,
+    ) -> Result<PreparedConfig, ConfigError> {
+        let old = self.get(app, name, Some(number)).await?;
+        Ok(self.load(app, name).await?.write(old.content, old.sources, note))
+    }
+
     async fn changed_content(
         &self,
         stored: &StoredConfig<'_>,
@@ -120,7 +134,6 @@ impl ConfigStore {
         let StoredConfig { app, name, .. } = *stored;
         let ConfigVersion { number, mut content, .. } = stored.existing()?.clone();
         match change {
-            ConfigChange::Replace(new) => content.clone_from(new),
             ConfigChange::Rollback { to: None } if number <= 1 => {
                 return Err(ConfigError::NoEarlierVersion { app: app.into(), name: name.into() });
             }
@@ -194,8 +207,12 @@ impl StoredConfig<'_> {
         let version = match &self.current {
             Some(current) if current.content == content => current.clone(),
             _ => {
-                let new =
-                    ConfigVersion { number: self.head.number + 1, content, note: note.clone() };
+                let new = ConfigVersion {
+                    number: self.head.number + 1,
+                    content,
+                    note: note.clone(),
+                    sources: sources.clone(),
+                };
                 put(version_key(self.app, self.name, new.number), new.encode());
                 new
             }

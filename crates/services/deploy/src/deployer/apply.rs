@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use synod_config::{ConfigChange, ConfigVersion, PreparedConfig};
+use synod_config::{ConfigVersion, PreparedConfig};
 use synod_controller::ChangeNote;
 use synod_document::ConfigContent;
-use synod_jobs::{AppRecord, ApplyParams, ApplyPlan, Jobs, PreparedApply, ValueKind, ValueRow};
+use synod_jobs::{
+    AppRecord, AppState, ApplyError, ApplyParams, ApplyPlan, Jobs, PreparedApply, ValueKind,
+    ValueRow,
+};
 use synod_placement::Bindings;
 use synod_releases::{ReleaseCause, ReleaseDraft};
 use synod_secrets::SecretValue;
@@ -26,8 +29,8 @@ pub struct DeployRequest {
     /// The value of each secret with `env` or `file`. An absent one keeps its current version.
     pub secrets: BTreeMap<String, SecretValue>,
     pub note: ChangeNote,
-    /// The release that this apply restores. `configs` then replace the current contents like
-    /// changes by command, and no secret is written.
+    /// The release that this apply restores. Its configurations then take the place of `configs`,
+    /// and no secret is written.
     pub rollback_to: Option<u64>,
 }
 
@@ -126,9 +129,9 @@ impl PendingChange<'_> {
     ) -> Result<(PreparedApply, Bindings), DeployError> {
         let app = &request.params.app;
         let (mut rows, mut notes) = (Vec::new(), Vec::new());
-        for (name, content) in &request.configs {
-            let prepared = self.prepare_config(request, name, content).await?;
-            rows.push(config_row(name, content, &prepared));
+        for (name, prepared) in self.prepare_configs(request).await? {
+            let source = request.configs.get(name).unwrap_or(&prepared.version.content);
+            rows.push(config_row(name, source, &prepared));
             notes.extend(
                 prepared.overwritten.iter().map(|(part, lost)| overwrite_note(name, part, lost)),
             );
@@ -141,23 +144,37 @@ impl PendingChange<'_> {
         rows.extend(self.add_secrets(request, &mut values).await?);
         let job_values = values.for_jobs(app).map_err(|error| mention_drift(error, &rows))?;
         let mut prepared = jobs.prepare_apply(&request.params, &job_values).await?;
+        // A rollback must not undo a concurrent `down`.
+        let is_down = prepared.previous.as_ref().is_none_or(|old| old.state == AppState::Remove);
+        if is_down && request.rollback_to.is_some() {
+            return Err(ApplyError::Conflict { app: app.name.clone() }.into());
+        }
         prepared.plan.values = rows;
         prepared.plan.notes.extend(notes);
         Ok((prepared, values.bindings))
     }
 
-    async fn prepare_config(
+    async fn prepare_configs<'r>(
         &self,
-        request: &DeployRequest,
-        name: &str,
-        content: &ConfigContent,
-    ) -> Result<PreparedConfig, DeployError> {
-        let (configs, app) = (&self.deployer.configs, &request.params.app.name);
+        request: &'r DeployRequest,
+    ) -> Result<Vec<(&'r str, PreparedConfig)>, DeployError> {
+        let (configs, app, note) = (&self.deployer.configs, &request.params.app, self.note);
+        let mut prepared = Vec::new();
         if request.rollback_to.is_none() {
-            return Ok(configs.prepare_apply(app, name, content, self.note).await?);
+            for (name, content) in &request.configs {
+                prepared
+                    .push((&**name, configs.prepare_apply(&app.name, name, content, note).await?));
+            }
+            return Ok(prepared);
         }
-        let change = ConfigChange::Replace(content.clone());
-        Ok(configs.prepare_change(app, name, &change, None, self.note).await?)
+        let target = self.deployer.releases.get(&app.name, request.rollback_to).await?;
+        for name in app.configs.keys().filter(|name| foreign_owner(app, name).is_none()) {
+            if let Some(old) = target.summary.bindings.configs.get(name) {
+                let restored = configs.prepare_restore(&app.name, name, old.version, note).await?;
+                prepared.push((name, restored));
+            }
+        }
+        Ok(prepared)
     }
 
     /// Passes new versions to the apps that read them with `from`. Returns a note for each app.
@@ -247,7 +264,7 @@ fn mention_drift(mut error: DeployError, rows: &[ValueRow]) -> DeployError {
         && !drift.is_empty()
     {
         reason.push_str(&format!(
-            ". The config differs from its source after `synod config` or a rollback; run `synod \
+            ". The config differs from its source after `synod config`; run `synod \
              config edit {name}`, or edit the source file to apply it again"
         ));
     }

@@ -59,8 +59,8 @@ impl ValueRow {
         if !self.drift.is_empty() {
             write!(
                 f,
-                "\n  config {name} differs from its source: changes by `synod config` or a \
-                 rollback stay until the source changes"
+                "\n  config {name} differs from its source: changes by `synod config` stay \
+                 until the source changes"
             )?;
             write_diff(f, &self.drift)?;
         }

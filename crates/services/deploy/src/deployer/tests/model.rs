@@ -17,7 +17,8 @@ enum Command {
     Down(&'static str),
     Finish,
     Restart,
-    Restore(Prices),
+    /// Rolls back to the first release.
+    Restore,
     Rotate,
     Set(Prices),
     Stop,
@@ -51,7 +52,12 @@ impl Model {
             Command::Down(app) => drop(self.is_running.insert(app, false)),
             Command::Finish => self.secret.previous = None,
             Command::Restart => self.is_stopped = false,
-            Command::Restore(prices) | Command::Set(prices) => self.versions.push(prices),
+            Command::Restore if !was_running["shop"] => return,
+            Command::Restore => {
+                self.source = self.versions[0];
+                self.versions.push(self.source);
+            }
+            Command::Set(prices) => self.versions.push(prices),
             Command::Rotate if secret.previous.is_none() => {
                 self.secret =
                     SecretBinding { version: secret.version + 1, previous: Some(secret.version) };
@@ -66,7 +72,7 @@ impl Model {
             Command::Rotate | Command::Undo | Command::Up(_) => {}
         }
         self.versions.dedup();
-        let is_apply = matches!(command, Command::Restore(_) | Command::Up(_));
+        let is_apply = matches!(command, Command::Restore | Command::Up(_));
         if is_apply {
             self.is_running.insert("shop", true);
             self.is_stopped = false;
@@ -141,9 +147,9 @@ async fn execute(fixture: &Fixture, command: Command) {
         Command::Down(app) => drop(fixture.jobs.down(app).await),
         Command::Finish => drop(fixture.secret(SecretChange::Finish).await),
         Command::Restart => drop(fixture.jobs.restart("shop", Some("variable")).await),
-        Command::Restore((a, b)) => {
+        Command::Restore => {
             drop(
-                fixture.apply(DeployRequest { rollback_to: Some(1), ..shop(&prices(a, b)) }).await,
+                fixture.apply(DeployRequest { rollback_to: Some(1), ..shop(&prices(1, 1)) }).await,
             );
         }
         Command::Rotate => drop(fixture.secret(SecretChange::Rotate(None)).await),
@@ -198,7 +204,7 @@ fn command() -> impl Strategy<Value = Command> {
     let prices = || (1..3_u64, 1..3_u64);
     prop_oneof![
         8 => prop::sample::select(vec![Down("reader"), Down("shop"), Finish, Restart, Rotate, Stop, Undo, UpReader]),
-        1 => prices().prop_map(Restore),
+        1 => Just(Restore),
         2 => prices().prop_map(Set),
         2 => prices().prop_map(Up),
     ]
