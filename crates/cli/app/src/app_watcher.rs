@@ -2,7 +2,6 @@
 
 mod display_events;
 mod failure_logs;
-mod reload_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +25,6 @@ use synod_term::Terminal;
 use crate::needs::transitive_needs;
 use crate::view::{LiveDisplay, PendingServices};
 use display_events::{DisplayEvent, DisplayEvents};
-use reload_failures::{ReloadFailures, pending_reloads};
 
 /// The maximum number of pending services listed in a message.
 const LISTED_MAX: usize = 20;
@@ -68,7 +66,6 @@ pub(crate) struct AppWatcher {
     display: LiveDisplay,
     statuses: JsonLineStream,
     events: DisplayEvents,
-    reload_failures: ReloadFailures,
     /// Failed instances whose last log lines were printed.
     reported_failures: BTreeSet<String>,
     /// Instances whose failed predecessor was already looked up.
@@ -92,7 +89,6 @@ impl AppWatcher {
             display: LiveDisplay::new(terminal, health.info.gateway_port),
             statuses,
             events: DisplayEvents::new()?,
-            reload_failures: ReloadFailures::default(),
             reported_failures: BTreeSet::new(),
             checked_replacements: BTreeSet::new(),
             stopping: BTreeSet::new(),
@@ -262,6 +258,10 @@ impl AppWatcher {
                         let message = format!("{}/{service} keeps failing", self.app);
                         return Err(self.unready_error(&status, &message, hint).await?.into());
                     }
+                    if has_failed_reload(&status) {
+                        let message = format!("{} failed to reload", self.app);
+                        return Err(self.unready_error(&status, &message, hint).await?.into());
+                    }
                     for task in retrying_tasks(&status) {
                         if failing.insert(task.to_owned()) {
                             self.display.info(&format!(
@@ -273,10 +273,6 @@ impl AppWatcher {
                         }
                     }
                     last_status = Some(status);
-                }
-                status = self.reload_failures.next() => {
-                    let message = format!("{} failed to reload", self.app);
-                    return Err(self.unready_error(&status, &message, hint).await?.into());
                 }
                 waited = &mut timeout => {
                     let message = format!("{} is not ready after {waited}", self.app);
@@ -316,6 +312,7 @@ impl AppWatcher {
         interrupts: &mut Interrupts,
         ready_printed: &mut bool,
     ) -> Result<WaitOutcome> {
+        let mut was_failing = false;
         loop {
             tokio::select! {
                 biased;
@@ -330,6 +327,11 @@ impl AppWatcher {
                         continue;
                     }
                     self.show(&status).await?;
+                    let is_failing = has_failed_reload(&status);
+                    if !std::mem::replace(&mut was_failing, is_failing) && is_failing {
+                        let pending = format_pending(&status, |_| true);
+                        self.display.info(&format!("{} failed to reload:{pending}", self.app));
+                    }
                     let is_ready = is_up_to_date(&status) && status.state == AppState::Run;
                     if is_ready && !std::mem::replace(ready_printed, true) {
                         if !self.display.redraws() {
@@ -338,10 +340,6 @@ impl AppWatcher {
                         self.display.info(&format!("{} is ready; Ctrl-C stops it", self.app));
                         self.print_warnings().await?;
                     }
-                }
-                status = self.reload_failures.next() => {
-                    let pending = format_pending(&status, |_| true);
-                    self.display.info(&format!("{} failed to reload:{pending}", self.app));
                 }
                 event = self.events.next() => self.handle_event(event?),
             }
@@ -468,7 +466,6 @@ impl AppWatcher {
     }
 
     async fn show(&mut self, status: &AppStatus) -> Result<()> {
-        self.reload_failures.on_status(status);
         self.print_failures(status).await?;
         self.display.update(status);
         Ok(())
@@ -538,6 +535,19 @@ impl ServiceGoal {
 /// Returns whether every service has settled and has reloaded its files.
 fn is_up_to_date(status: &AppStatus) -> bool {
     status.is_settled() && pending_reloads(status).next().is_none()
+}
+
+fn has_failed_reload(status: &AppStatus) -> bool {
+    status.services.iter().any(|service| service.failed_reload().is_some())
+}
+
+/// Returns each service whose files are not reloaded yet, with the reason.
+fn pending_reloads(status: &AppStatus) -> impl Iterator<Item = (String, String)> {
+    status.services.iter().filter_map(|service| {
+        let first = service.reloading_instances().next()?;
+        let (id, reason) = service.failed_reload().unwrap_or((&first.id, "reloading"));
+        Some((service.name.clone(), format!("{id}: {reason}")))
+    })
 }
 
 const IN_PROGRESS_HINT: &str = "the operation continues; `synod ps` shows its progress";

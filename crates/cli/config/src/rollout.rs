@@ -14,8 +14,6 @@ use crate::target::TargetApp;
 
 /// The wait polls, because a watch may start with a status from before the change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A failure must last this long. Right after a change, it may still belong to the previous one.
-const FAILURE_GRACE: Duration = Duration::from_secs(2);
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug)]
@@ -77,13 +75,9 @@ async fn poll(
     pending: &mut Vec<PendingService>,
 ) -> Result<()> {
     let mut notice_at = Some(Instant::now() + NOTICE_DELAY);
-    let mut failing_since = None;
     loop {
         *pending = session.with_retry(async || list_pending(target, changed).await).await?;
-        let is_failing = pending.iter().any(|service| service.is_failing);
-        failing_since = is_failing.then(|| failing_since.unwrap_or_else(Instant::now));
-        if pending.is_empty() || failing_since.is_some_and(|since| since.elapsed() >= FAILURE_GRACE)
-        {
+        if pending.is_empty() || pending.iter().any(|service| service.is_failing) {
             return Ok(());
         }
         if notice_at.take_if(|at| *at <= Instant::now()).is_some() {
@@ -122,10 +116,9 @@ async fn list_pending(
 
 fn check_service(service: &ServiceStatus) -> Option<PendingService> {
     let summary = &service.summary;
-    let reload_error = service.reloading_instances().find_map(|status| status.reload_error.clone());
-    let (reason, is_failing) = match (summary.state, reload_error) {
+    let (reason, is_failing) = match (summary.state, service.failed_reload()) {
         (ServiceState::Done | ServiceState::Stopped | ServiceState::Stopping, _) => return None,
-        (_, Some(error)) => (error, true),
+        (_, Some((_, error))) => (error.to_owned(), true),
         (ServiceState::Ready, None) => {
             (format!("{} is reloading", service.reloading_instances().next()?.id), false)
         }

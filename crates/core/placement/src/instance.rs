@@ -90,6 +90,8 @@ pub struct InstanceStatus {
     pub bindings: Bindings,
     /// The reason that `bindings` is behind the job's.
     pub reload_error: Option<String>,
+    /// The versions that `reload_error` is about.
+    pub failed_bindings: Bindings,
     pub exit: Option<Exit>,
 }
 

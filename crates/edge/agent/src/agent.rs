@@ -313,6 +313,9 @@ impl Agent {
             AssignmentChange::EnvironmentUnused { environment_id } => {
                 return self.context.environments.remove(&environment_id);
             }
+            AssignmentChange::ValuesOutdated { app, service } => {
+                return last_start::remove_service_values(&self.context.data_dir, &app, &service);
+            }
             AssignmentChange::AppReadable { app } => {
                 let app_keys = self.running.keys().filter(|key| key.0 == app);
                 return app_keys

@@ -119,6 +119,11 @@ pub async fn restore_values(
     result
 }
 
+/// Removes what [`restore_values`] wrote for the last start of a service.
+pub(crate) fn remove_service_values(data_dir: &Path, app: &str, service: &str) {
+    remove_values(&InstanceDirectory::new(&archive_dir(data_dir), app, service));
+}
+
 /// Removes what [`restore_values`] wrote for the last starts of an app.
 pub(crate) fn remove_restored_values(data_dir: &Path, app: &str) {
     let archived = InstanceDirectory::list_for_app(&archive_dir(data_dir), app);

@@ -19,7 +19,7 @@ use synod_spec::{Reload, Service};
 use synod_sys::process::Process;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::one_line::one_line;
 use crate::probe::ProbeTarget;
@@ -27,6 +27,10 @@ use crate::values::{ResolvedValues, ValueDirectory, ValueSource, ValuesRecord};
 use plan::{ReloadState, ReloadStep, plan};
 
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(250, 10_000);
+/// The time for which failures are only retried, since a reported one fails the waiting command.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
+/// A signal has no response, so a reload counts only once the instance has survived this long.
+const SIGNAL_SETTLE_TIME: Duration = Duration::from_secs(1);
 /// The time between checks for missing files. systemd clears a user's `/dev/shm` at logout.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which the wait for a starting instance is reported as an error.
@@ -37,6 +41,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct ReloadStatus {
     pub(crate) bindings: Bindings,
     pub(crate) error: Option<String>,
+    /// The versions that `error` is about.
+    pub(crate) failed: Bindings,
 }
 
 pub(crate) struct Reloader {
@@ -59,11 +65,15 @@ impl Reloader {
         if self.service.config_names().is_empty() && self.service.secret_names().is_empty() {
             return pending().await;
         }
+        let mut wanted = self.wanted.clone();
         let Ok(Some(mut record)) = self.directory.values::<ValuesRecord>() else {
-            self.report_error("its values.json is missing or unreadable; restart the service");
+            let error = "its values.json is missing or unreadable; restart the service";
+            wanted.mark_changed();
+            while wanted.changed().await.is_ok() {
+                self.report_error(error, &wanted.borrow().clone().unwrap_or_default());
+            }
             return pending().await;
         };
-        let mut wanted = self.wanted.clone();
         loop {
             let bindings = wanted.borrow_and_update().clone();
             let bindings = bindings.unwrap_or_else(|| record.bindings.clone());
@@ -80,9 +90,11 @@ impl Reloader {
     /// Brings the instance to `wanted`, and again whenever its files vanish.
     async fn maintain(&self, record: &mut ValuesRecord, wanted: &Bindings) -> Infallible {
         loop {
-            let mut delay = RETRY_BACKOFF.min;
+            let (started, mut delay) = (Instant::now(), RETRY_BACKOFF.min);
             while let Err(error) = self.reload(record, wanted).await {
-                self.report_error(&error.to_string());
+                if started.elapsed() >= REPORT_DELAY {
+                    self.report_error(&error.to_string(), wanted);
+                }
                 sleep(delay).await;
                 delay = RETRY_BACKOFF.after(delay);
                 record.directory.iter().for_each(ValueDirectory::remove_old_generations);
@@ -154,6 +166,7 @@ impl Reloader {
                 let signal = name.clone();
                 spawn_blocking(move || send_reload_signal(main, &signal)).await??;
                 self.log(format!("updated its files and sent SIG{name}"));
+                sleep(SIGNAL_SETTLE_TIME).await;
             }
         }
         Ok(())
@@ -171,15 +184,19 @@ impl Reloader {
     }
 
     fn report_bindings(&self, record: &ValuesRecord) {
-        self.status.send_replace(ReloadStatus { bindings: record.bindings.clone(), error: None });
+        self.status.send_replace(ReloadStatus {
+            bindings: record.bindings.clone(),
+            ..ReloadStatus::default()
+        });
     }
 
-    fn report_error(&self, error: &str) {
+    fn report_error(&self, error: &str, wanted: &Bindings) {
         let error = one_line(error);
         if self.status.borrow().error.is_none() {
             self.log(format!("reload failed: {error}"));
         }
-        self.status.send_modify(|status| status.error = Some(error));
+        self.status
+            .send_modify(|status| (status.error, status.failed) = (Some(error), wanted.clone()));
     }
 
     /// Adds a line to the instance's log, without waiting for its shim.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_controller::RangeWatcher;
-use synod_placement::{Instance, InstanceStatus, Job, JobState, ObservedInstance};
+use synod_placement::{Bindings, Instance, InstanceStatus, Job, JobState, ObservedInstance};
 use synod_spec::Kind;
 use synod_store::{Error as StoreError, Store};
 
@@ -70,6 +70,8 @@ pub enum AssignmentChange {
     /// An unreadable app is readable again. Its processes on this node that have no assignment must
     /// stop.
     AppReadable { app: String },
+    /// A job with configurations or secrets was removed, or has other secrets now.
+    ValuesOutdated { app: String, service: String },
 }
 
 /// Watches the instances that are assigned to a node. Instances that still wait to start
@@ -87,6 +89,8 @@ pub struct AssignmentWatch {
     unreadable_apps: BTreeSet<String>,
     /// The ids of the node's saved environments that jobs refer to.
     environment_ids: BTreeSet<String>,
+    /// The bindings of the jobs that have any, by app and service.
+    bindings: BTreeMap<(String, String), Bindings>,
 }
 
 impl AssignmentWatch {
@@ -109,7 +113,9 @@ impl AssignmentWatch {
             known_assignments: known,
             unreadable_apps: unreadable,
             environment_ids,
+            bindings: BTreeMap::new(),
         };
+        assignments.bindings = assignments.read_bindings();
         assignments.known_assignments = assignments.read_assignments();
         assignments.unreadable_apps = assignments.read_unreadable();
         assignments.environment_ids = assignments.read_environment_ids();
@@ -188,7 +194,21 @@ impl AssignmentWatch {
             );
             self.environment_ids = needed;
         }
+        let bindings = self.read_bindings();
+        for (key, old) in std::mem::replace(&mut self.bindings, bindings) {
+            if self.bindings.get(&key).is_none_or(|new| new.secrets != old.secrets) {
+                changes.push(AssignmentChange::ValuesOutdated { app: key.0, service: key.1 });
+            }
+        }
         changes
+    }
+
+    fn read_bindings(&self) -> BTreeMap<(String, String), Bindings> {
+        let jobs = self.mirror.apps.values().flat_map(|state| state.jobs.values());
+        jobs.map(|job| &job.value)
+            .filter(|job| !job.bindings.is_empty())
+            .map(|job| ((job.app.clone(), job.spec.name.clone()), job.bindings.clone()))
+            .collect()
     }
 
     fn read_environment_ids(&self) -> BTreeSet<String> {

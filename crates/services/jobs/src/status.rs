@@ -186,6 +186,15 @@ impl ServiceStatus {
         statuses.filter(|status| status.phase == Phase::Running && status.bindings != self.bindings)
     }
 
+    /// Returns an instance that failed to load the current versions, and its error. Right after a
+    /// change, a status may still have the error of the previous one, which does not count.
+    #[must_use]
+    pub fn failed_reload(&self) -> Option<(&str, &str)> {
+        self.reloading_instances()
+            .filter(|status| status.failed_bindings == self.bindings)
+            .find_map(|status| Some((&*status.id, status.reload_error.as_deref()?)))
+    }
+
     /// Returns the instances that serve requests or will, which excludes the one that fills a
     /// rebuild's directory.
     pub fn serving_instances(&self) -> impl Iterator<Item = &InstanceReport> {

@@ -15,6 +15,9 @@ def read(name):
     return open(os.environ["SYNOD_FILES"] + "/" + name).read()
 
 def load(*_):
+    if read("value") == "fatal":
+        time.sleep(0.1)
+        os._exit(1)
     with open(os.environ["SYNOD_INSTANCE"], "a") as loads:
         loads.write(read("value") + " ")
 
@@ -128,6 +131,10 @@ fn next_daemon_completes_failed_reload() {
     run(&home, "synod daemon start; rm refuse");
     wait_until(|| loads(&home, "http").starts_with("v1 v3"));
     assert_eq!(home.instance("http"), instance);
+
+    // The error of one change does not fail the next.
+    home.shell("touch refuse; printf v4 >new; synod config set value --file new").expect_code(1);
+    run(&home, "rm refuse; synod rollback");
 }
 
 #[test]
@@ -143,6 +150,17 @@ fn signal_waits_until_instance_is_ready() {
     run(&home, "rm hold");
     wait_until(|| loads(&home, "signal") == "v1 v2");
     assert!(!run(&home, "synod logs signal").contains("reload failed"));
+}
+
+#[test]
+fn fatal_reload_fails_the_change_but_not_its_undo() {
+    let home = home_with(&service("signal:HUP"));
+    run(&home, "synod up --detach");
+    let failed = home.shell("printf fatal >new; synod config set value --file new");
+    failed.expect_code(1);
+    failed.expect_stderr("synod config rollback value 1");
+    run(&home, "synod config rollback value 1");
+    assert_eq!(loads(&home, "signal"), "v1");
 }
 
 #[test]
@@ -202,6 +220,11 @@ fn secrets_last_as_long_as_their_instance() {
     assert!(!directory.exists());
     assert_eq!(run(&home, exec), "u:hunter3@db hunter3");
     assert_eq!(run(&home, "grep -rls hunter state || true"), "");
-    run(&home, "synod down");
-    assert!(!directory.exists());
+
+    // That copy outlives neither its secret nor its service.
+    run(&home, "echo hunter4 | synod secret set key");
+    wait_until(|| !directory.exists());
+    assert_eq!(run(&home, exec), "u:hunter4@db hunter4");
+    run(&home, "sed -i s/service.db/service.renamed/ app.toml; synod up --detach");
+    wait_until(|| !directory.exists());
 }

@@ -234,6 +234,7 @@ fn distinguishes_wrong_port_from_slow_start() {
         exit: None,
         bindings: Bindings::default(),
         reload_error: None,
+        failed_bindings: Bindings::default(),
     });
     let problem = |web: &ServiceFacts| {
         diagnose_services(&facts_with(vec![web.clone()]), None).remove(0).problem

@@ -159,6 +159,7 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             }),
             bindings: Bindings::default(),
             reload_error: None,
+            failed_bindings: Bindings::default(),
         });
         (instance, status)
     })

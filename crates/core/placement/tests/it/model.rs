@@ -489,5 +489,6 @@ fn starting_status(id: &str) -> InstanceStatus {
         exit: None,
         bindings: Bindings::default(),
         reload_error: None,
+        failed_bindings: Bindings::default(),
     }
 }

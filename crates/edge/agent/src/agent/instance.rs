@@ -137,6 +137,7 @@ impl InstanceTask {
             exit: None,
             bindings: Bindings::default(),
             reload_error: None,
+            failed_bindings: Bindings::default(),
         };
         Self {
             directory: InstanceDirectory::new(&context.data_dir, app, id),
@@ -318,8 +319,10 @@ impl InstanceTask {
             }
             entry.set_address(health.borrow().address);
             entry.sync(self.status.ready).await;
-            let ReloadStatus { bindings, error } = reload_status.borrow_and_update().clone();
+            let ReloadStatus { bindings, error, failed } =
+                reload_status.borrow_and_update().clone();
             (self.status.bindings, self.status.reload_error) = (bindings, error);
+            self.status.failed_bindings = failed;
             // Report only after registering, so that a ready instance is always reachable.
             self.report_status();
             tokio::select! {
@@ -463,6 +466,7 @@ impl InstanceTask {
         self.status.phase = Phase::Exited;
         self.status.reason = None;
         self.status.reload_error = None;
+        self.status.failed_bindings = Bindings::default();
         self.status.pid = None;
         self.status.exit = Some(exit);
         self.report_status();

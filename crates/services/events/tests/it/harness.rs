@@ -191,6 +191,7 @@ impl EventsHarness {
             exit: None,
             bindings: Bindings::default(),
             reload_error: None,
+            failed_bindings: Bindings::default(),
         };
         let update = StatusUpdate { app: "shop".into(), status };
         StatusWriter::new(self.store.clone()).write(&[update]).await.unwrap();

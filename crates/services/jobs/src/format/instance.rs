@@ -171,6 +171,8 @@ fields!(InstanceStatus {
     bindings: Bindings,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reload_error: Option<String>,
+    #[serde(default = "no_bindings", skip_serializing_if = "has_no_bindings")]
+    failed_bindings: Bindings,
     exit: Option<Exit>,
 });
 

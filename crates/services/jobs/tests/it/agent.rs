@@ -71,7 +71,8 @@ impl FakeAgentWorker {
                     AssignmentChange::Removed { id, .. } => drop(self.running.remove(&id)),
                     AssignmentChange::Set(assignment) => self.handle(&assignment).await,
                     AssignmentChange::EnvironmentUnused { .. }
-                    | AssignmentChange::AppReadable { .. } => {}
+                    | AssignmentChange::AppReadable { .. }
+                    | AssignmentChange::ValuesOutdated { .. } => {}
                 }
             }
         }
@@ -124,6 +125,7 @@ impl FakeAgentWorker {
             exit,
             bindings: Bindings::default(),
             reload_error: None,
+            failed_bindings: Bindings::default(),
         };
         let update = StatusUpdate { app: assignment.instance.app.clone(), status };
         self.writer.write(&[update]).await.unwrap();

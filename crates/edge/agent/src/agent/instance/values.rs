@@ -68,7 +68,7 @@ impl InstanceTask {
         shim: &ShimStatus,
     ) -> Reloader {
         let bindings = self.status.bindings.clone();
-        self.reload_status.send_replace(ReloadStatus { bindings, error: None });
+        self.reload_status.send_replace(ReloadStatus { bindings, ..ReloadStatus::default() });
         Reloader {
             source: self.context.values.clone(),
             directory: self.directory.clone(),
