@@ -63,7 +63,7 @@ fn home_with(services: &str) -> TestHome {
 fn service(reload: &str) -> String {
     let name = reload.split(':').next().unwrap();
     format!(
-        "[service.{name}]\nrun = ['sh', '-c', 'python3 service.py; true']\nports.http = 'auto'\n\
+        "[service.{name}]\nrun = ['sh', '-c', 'python3 service.py && true']\nports.http = 'auto'\n\
          files = {{ value = 'config.value', 'tls/key' = 'secret.key' }}\nreload = '{reload}'\n\
          env.USED = '${{config.limits.used}}'\n"
     )
