@@ -48,7 +48,7 @@ pub(crate) fn read_route(
     };
     name_is_valid.then_some(())?;
     let name = entry.key.clone();
-    Some(Route { name, host: host?, path: path?, to: to?, timeout: timeout? })
+    Some(Route { name, host: host?, path: path?, to: to?, timeout: timeout?, ..Route::default() })
 }
 
 const TO_HELP: &str = "to = \"api\", to = \"api:http\", or a list such as \

@@ -153,6 +153,7 @@ pub(crate) fn read_service<'a>(
         restart: restart?,
         stop: stop?,
         update_order: None,
+        resilience: synod_spec::Resilience::default(),
     };
     if let Some(node) = section.get("update") {
         service.update_order = read_update(scope, node, &service)?;

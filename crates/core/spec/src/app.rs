@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{ConfigSpec, FileSource, Reload, SecretSource, Template};
+use crate::{ConfigSpec, FileSource, Listener, Reload, Resilience, Route, SecretSource, Template};
 
 /// An app with every default filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +81,8 @@ pub struct Service {
     /// The update order, if it differs from the default. [`Service::stops_first`] gives the
     /// effective order.
     pub update_order: Option<UpdateOrder>,
+    /// Applies to calls through the service's stable addresses.
+    pub resilience: Resilience,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -220,31 +222,6 @@ pub enum UpdateOrder {
     StopFirst,
 }
 
-/// The default `timeout` of a route.
-pub const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A gateway rule that maps a host and a path to weighted targets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
-    pub name: String,
-    /// The host to match: an exact name, or `*.` and a suffix.
-    pub host: String,
-    /// The path prefix to match, by whole segments.
-    pub path: String,
-    /// The weighted targets.
-    pub to: Vec<RouteTarget>,
-    /// The timeout for a whole request. The [default](ROUTE_TIMEOUT) limits only idle time.
-    pub timeout: Duration,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouteTarget {
-    pub service: String,
-    pub port: String,
-    /// The target's relative share of requests. At least one weight of a route is not zero.
-    pub weight: u32,
-}
-
 /// A rule that delivers certain events to a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
@@ -267,15 +244,6 @@ pub struct Subscription {
     pub on_dead: OnDead,
     /// The maximum number of events in flight.
     pub concurrency: u32,
-}
-
-/// A service's HTTP endpoint that receives events or saga calls.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listener {
-    pub service: String,
-    pub port: String,
-    /// The path, with its leading slash.
-    pub path: String,
 }
 
 /// The position at which a new subscription starts.

@@ -12,6 +12,14 @@ impl App {
         !self.configs.is_empty()
             || !self.secrets.is_empty()
             || self.services.values().any(Service::uses_configs_or_secrets)
+            || self.routes.values().any(|route| !route.secret_names().is_empty())
+    }
+
+    /// Returns the names of the routes that use a secret.
+    #[must_use]
+    pub fn routes_using_secret(&self, secret: &str) -> Vec<String> {
+        let routes = self.routes.values().filter(|route| route.secret_names().contains(secret));
+        routes.map(|route| route.name.clone()).collect()
     }
 
     /// Returns the variables of the caller's environment that secrets are read from.

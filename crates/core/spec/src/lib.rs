@@ -7,21 +7,33 @@ mod app;
 mod config;
 mod config_usage;
 mod install;
+mod listener;
 mod path;
+mod policy;
 mod probe;
+mod route;
 mod scheme;
 mod service;
 mod template;
 
 pub use app::{
-    App, Build, Health, Kind, Listener, Need, NeedCondition, OnDead, Overlap, Port, Probe,
-    ProbeAction, Protocol, ROUTE_TIMEOUT, Restart, Retention, Route, RouteTarget, SagaAction,
-    SagaSpec, SagaStep, Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
+    App, Build, Health, Kind, Need, NeedCondition, OnDead, Overlap, Port, Probe, ProbeAction,
+    Protocol, Restart, Retention, SagaAction, SagaSpec, SagaStep, Schedule, Service, StartAt, Stop,
+    Subscription, UpdateOrder,
 };
 pub use config::{
     ConfigFormat, ConfigSource, ConfigSpec, FileSource, Reload, SecretSource, check_file_name,
 };
 pub use install::is_install_only;
+pub use listener::Listener;
 pub use path::resolve_path;
+pub use policy::{
+    ApiKeyAuth, Auth, AuthEndpoint, Balance, Breaker, Cors, ForwardAuth, HeaderChanges, JwtAuth,
+    JwtKeys, Policies, RateKey, RateLimit, Resilience, Retry,
+};
 pub use probe::ProbeRole;
+pub use route::{
+    AggregatePart, DirectResponse, ROUTE_TIMEOUT, Redirect, Rewrite, Route, RouteAction,
+    RouteConditions, RouteTarget, RouteTls, StickyKey,
+};
 pub use template::{EndpointPart, Template, TemplateSegment};

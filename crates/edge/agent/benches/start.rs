@@ -102,6 +102,7 @@ async fn declare_app(store: &MemoryStore) {
         watch: Vec::new(),
         files: BTreeMap::new(),
         reload: Reload::Roll,
+        resilience: synod_spec::Resilience::default(),
     };
     let record = AppRecord {
         app: App {

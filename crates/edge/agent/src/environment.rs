@@ -299,6 +299,7 @@ mod tests {
             watch: Vec::new(),
             files: BTreeMap::new(),
             reload: synod_spec::Reload::Roll,
+            resilience: synod_spec::Resilience::default(),
         }
     }
 
@@ -314,7 +315,7 @@ mod tests {
             host: "shop.localhost".into(),
             path: path.into(),
             to: vec![to.clone()],
-            timeout: Duration::ZERO,
+            ..Route::default()
         };
         let routes = [route("home", "/"), route("api", "/v1")];
         App {

@@ -340,10 +340,7 @@ mod tests {
         let with_routes = |generation, routes: &[(&str, &str)]| {
             let route = |(name, path): &(&str, &str)| {
                 let (name, path, host) = ((*name).to_owned(), (*path).to_owned(), String::new());
-                (
-                    name.clone(),
-                    Route { name, host, path, to: Vec::new(), timeout: COALESCE_INTERVAL },
-                )
+                (name.clone(), Route { name, host, path, ..Route::default() })
             };
             AppStatus {
                 routes: routes.iter().map(route).collect(),

@@ -11,6 +11,7 @@ mod app;
 mod config;
 mod events;
 mod instance;
+mod route;
 mod saga;
 mod service;
 mod summary;
@@ -29,9 +30,9 @@ use synod_controller::RecordDecodeError;
 pub use app::required_format;
 
 /// The newest format that this build reads. Format 2 added data directories, subscriptions,
-/// schedules, sagas and the update order. Format 3 added `stdin`, and format 4 configurations and
-/// secrets.
-pub const NEWEST_FORMAT: u32 = 4;
+/// schedules, sagas and the update order. Format 3 added `stdin`, format 4 configurations and
+/// secrets, and format 5 resilience and the conditions, actions and policies of routes.
+pub const NEWEST_FORMAT: u32 = 5;
 
 /// A type that is serialized through a separate representation.
 pub trait HasRepr: Sized {
@@ -148,30 +149,100 @@ impl<T: HasRepr> HasRepr for BTreeMap<String, T> {
 }
 
 /// Defines the representation of a struct from its fields, in serialization order. A missing or
-/// extra field is a compile error.
+/// extra field is a compile error. The `optional` fields are omitted while they have their default.
 macro_rules! fields {
-    ($value:ident { $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)? }) => {
+    ($value:ident $required:tt) => {
+        $crate::format::fields!($value $required optional {});
+    };
+    (
+        $value:ident { $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)? }
+        optional { $($optional:ident: $optional_type:ty),* $(,)? }
+    ) => {
         const _: () = {
             #[derive(serde::Serialize, serde::Deserialize)]
             pub struct Repr {
                 $($(#[$attribute])* $field: <$type as $crate::format::HasRepr>::Repr,)*
+                $(
+                    #[serde(skip_serializing_if = "Option::is_none")]
+                    $optional: Option<$crate::format::ReprOf<$optional_type>>,
+                )*
             }
 
             $crate::format::schema!($value, struct {
                 $($(#[$attribute])* $field: <$type as $crate::format::HasRepr>::Repr,)*
+                $(
+                    #[serde(skip_serializing_if = "Option::is_none")]
+                    $optional: Option<$crate::format::ReprOf<$optional_type>>,
+                )*
             });
 
             impl $crate::format::HasRepr for $value {
                 type Repr = Repr;
 
                 fn to_repr(&self) -> Repr {
-                    let Self { $($field,)* } = self;
-                    Repr { $($field: $crate::format::HasRepr::to_repr($field),)* }
+                    let Self { $($field,)* $($optional,)* } = self;
+                    Repr {
+                        $($field: $crate::format::HasRepr::to_repr($field),)*
+                        $($optional: $crate::format::repr_unless_default($optional),)*
+                    }
                 }
 
                 fn from_repr(repr: Repr) -> Self {
-                    let Repr { $($field,)* } = repr;
-                    Self { $($field: $crate::format::HasRepr::from_repr($field),)* }
+                    let Repr { $($field,)* $($optional,)* } = repr;
+                    Self {
+                        $($field: $crate::format::HasRepr::from_repr($field),)*
+                        $($optional: $crate::format::from_repr_or_default($optional),)*
+                    }
+                }
+            }
+        };
+    };
+}
+
+fn repr_unless_default<T: HasRepr + Default + PartialEq>(value: &T) -> Option<T::Repr> {
+    (*value != T::default()).then(|| value.to_repr())
+}
+
+fn from_repr_or_default<T: HasRepr + Default>(repr: Option<T::Repr>) -> T {
+    repr.map(T::from_repr).unwrap_or_default()
+}
+
+/// Defines the representation of an enum, with the names of its variants in kebab case. The value
+/// of a tuple variant needs a name, which is not serialized.
+macro_rules! variants {
+    ($value:ident {$(
+        $variant:ident $(($inner:ident: $inner_type:ty))? $({ $($field:ident: $type:ty),* })?
+    ),* $(,)?}) => {
+        const _: () = {
+            use $crate::format::{HasRepr, ReprOf};
+
+            #[derive(serde::Serialize, serde::Deserialize)]
+            #[serde(rename_all = "kebab-case")]
+            pub enum Repr {
+                $($variant $((ReprOf<$inner_type>))? $({ $($field: ReprOf<$type>),* })?,)*
+            }
+
+            $crate::format::schema!($value, enum {
+                $($variant $((ReprOf<$inner_type>))? $({ $($field: ReprOf<$type>),* })?,)*
+            } #[serde(rename_all = "kebab-case")]);
+
+            impl HasRepr for $value {
+                type Repr = Repr;
+
+                fn to_repr(&self) -> Repr {
+                    match self {$(
+                        Self::$variant $(($inner))? $({ $($field),* })? => Repr::$variant
+                            $(($inner.to_repr()))?
+                            $({ $($field: $field.to_repr()),* })?,
+                    )*}
+                }
+
+                fn from_repr(repr: Repr) -> Self {
+                    match repr {$(
+                        Repr::$variant $(($inner))? $({ $($field),* })? => Self::$variant
+                            $((HasRepr::from_repr($inner)))?
+                            $({ $($field: HasRepr::from_repr($field)),* })?,
+                    )*}
                 }
             }
         };
@@ -212,7 +283,7 @@ macro_rules! words {
 /// schema is derived for a twin type, because a derived schema takes its type's name and all
 /// representations are called `Repr`.
 macro_rules! schema {
-    ($value:ident, $keyword:tt $body:tt) => {
+    ($value:ident, $keyword:tt $body:tt $(#[$attribute:meta])?) => {
         #[cfg(feature = "schema")]
         impl schemars::JsonSchema for Repr {
             fn schema_name() -> std::borrow::Cow<'static, str> {
@@ -222,6 +293,7 @@ macro_rules! schema {
             fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
                 #[derive(schemars::JsonSchema)]
                 #[allow(dead_code, reason = "only its schema is used")]
+                $(#[$attribute])?
                 $keyword Twin $body
                 Twin::json_schema(generator)
             }
@@ -229,4 +301,4 @@ macro_rules! schema {
     };
 }
 
-pub(crate) use {fields, schema, words};
+pub(crate) use {fields, schema, variants, words};

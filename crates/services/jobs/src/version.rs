@@ -42,6 +42,7 @@ pub(crate) fn version(
         restart: _,
         stop,
         update_order: _,
+        resilience: _,
     } = spec;
     let corrupt = |error: serde_json::Error| CorruptValueError {
         key: spec.name.clone(),
@@ -110,6 +111,7 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         restart,
         stop,
         update_order,
+        resilience,
     } = old;
     let fields = [
         ("name", *name != new.name),
@@ -132,6 +134,10 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         ("restart", *restart != new.restart),
         ("stop", *stop != new.stop),
         ("update", *update_order != new.update_order),
+        ("retry", resilience.retry != new.resilience.retry),
+        ("deadline", resilience.deadline != new.resilience.deadline),
+        ("breaker", resilience.breaker != new.resilience.breaker),
+        ("balance", resilience.balance != new.resilience.balance),
     ];
     fields.iter().filter(|(_, differs)| *differs).map(|(name, _)| (*name).to_owned()).collect()
 }

@@ -91,6 +91,7 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         watch: Vec::new(),
         files: BTreeMap::new(),
         reload: Reload::Roll,
+        resilience: synod_spec::Resilience::default(),
     };
     let (app, version) = ("shop".into(), "v1".into());
     Job {

@@ -128,6 +128,7 @@ impl AgentHarness {
             watch: Vec::new(),
             files: BTreeMap::new(),
             reload: Reload::Roll,
+            resilience: synod_spec::Resilience::default(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The serialization of apps and routes.
+//! The serialization of apps.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,8 +7,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use synod_controller::RecordDecodeError;
 use synod_spec::{
-    App, ConfigSpec, Retention, Route, RouteTarget, SagaSpec, Schedule, SecretSource, Service,
-    Subscription,
+    App, ConfigSpec, Retention, Route, SagaSpec, Schedule, SecretSource, Service, Subscription,
 };
 
 use super::{FIRST_FORMAT, HasRepr, StoredValue, fields, service, words};
@@ -28,12 +27,17 @@ impl StoredValue for AppRecord {
 /// would run the app without them.
 #[must_use]
 pub fn required_format(app: &App) -> u32 {
-    if app.has_configs_or_secrets() {
-        return 4;
-    }
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
-    let minimum = if has_events || !app.sagas.is_empty() { 2 } else { FIRST_FORMAT };
+    let minimum = if !app.routes.values().all(Route::is_plain) {
+        5
+    } else if app.has_configs_or_secrets() {
+        4
+    } else if has_events || !app.sagas.is_empty() {
+        2
+    } else {
+        FIRST_FORMAT
+    };
     app.services.values().map(service::required_format).fold(minimum, u32::max)
 }
 
@@ -122,13 +126,3 @@ fn all() -> StoredRetention {
 fn is_all(StoredRetention { age, bytes, count }: &StoredRetention) -> bool {
     age.is_none() && bytes.is_none() && count.is_none()
 }
-
-fields!(Route {
-    name: String,
-    host: String,
-    path: String,
-    to: Vec<RouteTarget>,
-    timeout: Duration,
-});
-
-fields!(RouteTarget { service: String, port: String, weight: u32 });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use synod_spec::{
     Build, FileSource, Health, Kind, Need, NeedCondition, Port, Probe, ProbeAction, Protocol,
-    Reload, Restart, Service, Stop, Template, TemplateSegment, UpdateOrder,
+    Reload, Resilience, Restart, Service, Stop, Template, TemplateSegment, UpdateOrder,
 };
 
 use super::config::{is_roll, roll};
@@ -42,11 +42,16 @@ fields!(Service {
     stop: Stop,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     update_order: Option<UpdateOrder>,
+} optional {
+    resilience: Resilience,
 });
 
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn required_format(service: &Service) -> u32 {
+    if service.resilience != Resilience::default() {
+        return 5;
+    }
     if service.uses_configs_or_secrets() {
         return 4;
     }

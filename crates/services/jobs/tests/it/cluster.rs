@@ -131,6 +131,7 @@ pub(crate) fn service(name: &str) -> Service {
         watch: Vec::new(),
         files: BTreeMap::new(),
         reload: Reload::Roll,
+        resilience: synod_spec::Resilience::default(),
     }
 }
 
@@ -158,7 +159,7 @@ pub(crate) fn route(name: &str, service: &str) -> Route {
         host: "shop.localhost".into(),
         path: "/".into(),
         to: vec![target],
-        timeout: Duration::from_secs(30),
+        ..Route::default()
     }
 }
 
