@@ -37,7 +37,9 @@ use self::mirror::StoreMirror;
 use self::revision_publisher::RevisionPublisher;
 pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
-use crate::{ListenerStats, Proxy, ProxyBindError, ProxyOptions, RequestSpan, RouteStats};
+use crate::{
+    GatewayCredentials, ListenerStats, Proxy, ProxyBindError, ProxyOptions, RequestSpan, RouteStats,
+};
 
 const SYNC_TASK: TaskKind = TaskKind::long_running("gateway");
 
@@ -158,6 +160,11 @@ impl Gateway {
     #[must_use]
     pub fn port(&self) -> u16 {
         self.address.port()
+    }
+
+    /// See [`Proxy::set_credentials`].
+    pub fn set_credentials(&self, credentials: Arc<GatewayCredentials>) {
+        self.proxy.set_credentials(credentials);
     }
 
     /// Subscribes to the store revision that routes requests. An instance that is ready at that

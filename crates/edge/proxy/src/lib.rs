@@ -21,6 +21,7 @@
 mod abandoned;
 mod coalesce;
 mod counters;
+mod credentials;
 mod deadline;
 mod descriptors;
 mod downstream;
@@ -60,6 +61,7 @@ mod tunnel;
 mod withdrawal;
 
 pub use counters::{ListenerCounters, ListenerStats};
+pub use credentials::{GatewayCertificate, GatewayCredentials, GatewaySecret};
 pub use failed_connection::{FailedConnection, OnFailedConnection};
 pub use gateway::{
     Gateway, GatewayOptions, GatewayRoutes, GatewayStartError, InheritedListeners, RejectedObject,

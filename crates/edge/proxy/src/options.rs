@@ -1,10 +1,11 @@
 //! Proxy settings.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use synod_routing::{HeadLimits, TrustedProxies};
 
-use crate::OnFailedConnection;
+use crate::{GatewayCredentials, OnFailedConnection};
 
 /// The limits and timeouts of a proxy.
 #[derive(Clone, Debug)]
@@ -48,6 +49,9 @@ pub struct ProxyOptions {
     pub trusted_proxies: TrustedProxies,
     /// Called when a connection or request to an instance fails.
     pub on_failed_connection: Option<OnFailedConnection>,
+    /// The initial credentials. [`Proxy::set_credentials`](crate::Proxy::set_credentials) replaces
+    /// them.
+    pub credentials: Arc<GatewayCredentials>,
     /// The RNG seed for weighted routing. `None` picks a random seed.
     pub seed: Option<u64>,
 }
@@ -71,6 +75,7 @@ impl Default for ProxyOptions {
             listen_timeout: Duration::from_secs(10),
             trusted_proxies: TrustedProxies::default(),
             on_failed_connection: None,
+            credentials: Arc::default(),
             seed: None,
         }
     }

@@ -24,7 +24,10 @@ use crate::serve::serve;
 use crate::snapshot::ConfigSnapshot;
 use crate::spans::SpanRecorder;
 use crate::traffic::TrafficCounters;
-use crate::{ListenerCounters, ListenerStats, ProxyOptions, RequestSpan, RouteStats, Withdrawal};
+use crate::{
+    GatewayCredentials, ListenerCounters, ListenerStats, ProxyOptions, RequestSpan, RouteStats,
+    Withdrawal,
+};
 
 const ACCEPT_TASK: TaskKind = TaskKind::long_running("proxy-accept").graceful();
 const CONNECTION_TASK: TaskKind = TaskKind::transient("proxy-connection").graceful();
@@ -81,15 +84,23 @@ impl Proxy {
     pub fn start<'a>(
         listeners: impl IntoIterator<Item = (&'a str, SocketAddr)>,
         config: RoutingConfig,
-        options: ProxyOptions,
+        mut options: ProxyOptions,
         tasks: &Tasks,
     ) -> Result<Self, ProxyBindError> {
+        let credentials = std::mem::take(&mut options.credentials);
         let options = Arc::new(options);
         let upstream_tasks = tasks.child();
         let pool = UpstreamPool::new(options.clone(), upstream_tasks.clone());
         let rng_state = AtomicU64::new(options.seed.unwrap_or_else(random_seed));
         let (spans, traffic) = (SpanRecorder::default(), TrafficCounters::default());
-        let snapshot = ArcSwap::from_pointee(ConfigSnapshot::new(config, None, &pool, &traffic, 0));
+        let snapshot = ArcSwap::from_pointee(ConfigSnapshot::new(
+            config,
+            credentials,
+            None,
+            &pool,
+            &traffic,
+            0,
+        ));
         let hold = HoldQueue::new(&options);
         let state = Arc::new(ProxyState {
             snapshot,
@@ -123,10 +134,32 @@ impl Proxy {
     pub fn apply(&self, config: RoutingConfig) -> Withdrawal {
         // Serialize updates, because each withdraws endpoints of the previous one.
         let _guard = self.apply_lock.lock();
+        self.swap(config, self.state.snapshot.load().credentials.clone())
+    }
+
+    /// Replaces the credentials for all later requests and handshakes.
+    pub fn set_credentials(&self, credentials: Arc<GatewayCredentials>) {
+        let _guard = self.apply_lock.lock();
+        let current = self.state.snapshot.load_full();
+        if current.credentials != credentials {
+            // The endpoints are the same, so nothing is withdrawn.
+            drop(self.swap(current.config.clone(), credentials));
+        }
+    }
+
+    /// The caller holds `apply_lock`.
+    fn swap(&self, config: RoutingConfig, credentials: Arc<GatewayCredentials>) -> Withdrawal {
         let initial_cursor = usize::try_from(self.state.random() >> 33).unwrap_or_default();
         let previous = self.state.snapshot.load_full();
         let ProxyState { pool, traffic, .. } = &*self.state;
-        let snapshot = ConfigSnapshot::new(config, Some(&previous), pool, traffic, initial_cursor);
+        let snapshot = ConfigSnapshot::new(
+            config,
+            credentials,
+            Some(&previous),
+            pool,
+            traffic,
+            initial_cursor,
+        );
         let snapshot = Arc::new(snapshot);
         // Swap before withdrawing, so that a rejected request finds the new configuration when it
         // retries.

@@ -9,13 +9,14 @@ use synod_routing::{
 };
 use tokio::time::Instant;
 
-use crate::FailedConnection;
 use crate::hold::{AttemptError, RetryWindow};
 use crate::pool::{EndpointPool, UpstreamPool};
 use crate::traffic::{RouteCounters, TrafficCounters};
+use crate::{FailedConnection, GatewayCredentials};
 
 pub(crate) struct ConfigSnapshot {
     pub(crate) config: RoutingConfig,
+    pub(crate) credentials: Arc<GatewayCredentials>,
     /// Increases with each new configuration.
     pub(crate) generation: u64,
     balancers: Vec<ClusterBalancer>,
@@ -70,6 +71,7 @@ impl ConfigSnapshot {
     /// that frequent updates do not favor the first endpoints.
     pub(crate) fn new(
         config: RoutingConfig,
+        credentials: Arc<GatewayCredentials>,
         previous: Option<&Self>,
         pool: &UpstreamPool,
         traffic: &TrafficCounters,
@@ -113,6 +115,7 @@ impl ConfigSnapshot {
         }
         Self {
             config,
+            credentials,
             generation: previous.map_or(0, |previous| previous.generation + 1),
             balancers,
         }
