@@ -1,0 +1,14 @@
+//! The decisions of the gateway's policies. Time and randomness arrive as arguments.
+
+mod aggregate;
+mod balancer;
+mod retry;
+mod timeout_header;
+
+pub use aggregate::{
+    AggregatePlan, AggregatePlanError, AggregatePlanErrorKind, PlannedPart, TemplateValueError,
+    failed_part_status,
+};
+pub use balancer::{AttemptOutcome, AttemptTicket, HealthBalancer};
+pub use retry::{RetryBudget, retry_delay};
+pub use timeout_header::{format_grpc_timeout, parse_grpc_timeout, parse_timeout_ms};
