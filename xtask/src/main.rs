@@ -71,7 +71,7 @@ enum Command {
     BenchEtcd(bench_etcd::BenchEtcdOptions),
     /// Compares events with Redis Streams, a PostgreSQL outbox and NATS JetStream, if installed.
     BenchEvents(bench_events::BenchEventsOptions),
-    /// Compares the gateway's cost per request with that of nginx and Envoy, if installed.
+    /// Compares the gateway's cost per request with that of nginx, HAProxy and Envoy, if installed.
     BenchGateway(bench_gateway::BenchGatewayOptions),
     /// Compares four PBFT members with three Raft members.
     BenchPbft(bench_pbft::BenchPbftOptions),
