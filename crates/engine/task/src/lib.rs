@@ -8,6 +8,7 @@
 //! [long-running](TaskKind::long_running) task that exits early. Losing a watch, accept or renewal
 //! loop would leave a process that looks healthy but does nothing.
 
+mod cancellation;
 mod kind;
 mod runtime;
 mod tasks;

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::cancellation::cancelled;
 use crate::{BoxFuture, OnCancel, OnFailure, TaskKind, TaskLifetime, TaskOutput};
 
 /// A node of the task tree. Clones refer to the same node.
@@ -143,7 +144,7 @@ impl Tasks {
 
     /// Completes once this node is cancelled. Cancel safe.
     pub async fn cancelled(&self) {
-        self.token.cancelled().await;
+        cancelled(&self.token).await;
     }
 
     /// Waits for the first fatal task failure anywhere in the tree. Cancel safe.
@@ -271,7 +272,7 @@ async fn drive(
         // Biased, so that a cancelled node starts nothing new.
         OnCancel::Abort => tokio::select! {
             biased;
-            () = token.cancelled() => return None,
+            () = cancelled(token) => return None,
             result = caught => result,
         },
         OnCancel::Wait => caught.await,
