@@ -1,9 +1,8 @@
 //! Chooses the OTLP backend to forward telemetry to. Without a setting, the previous daemon's
 //! backend is reused, so that a restart from another terminal changes nothing.
 
-use std::path::PathBuf;
+use std::fs;
 use std::sync::Arc;
-use std::{env, fs};
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -14,10 +13,6 @@ use synod_sys::file::{Durability, replace};
 use synod_task::Tasks;
 
 use crate::options::DaemonOptions;
-
-/// Common locations of the system's CA bundle.
-const CA_BUNDLES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 #[derive(Default, Serialize, Deserialize)]
 struct BackendSettings {
@@ -74,14 +69,7 @@ fn parse(configured: &BackendSettings) -> Result<Option<OtlpEndpoint>, Failure> 
 }
 
 fn tls() -> Result<Arc<tokio_rustls::rustls::ClientConfig>> {
-    let configured = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let system = || CA_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
-    let path = configured.or_else(system).context(
-        "found no CA certificates to verify the OTLP backend; set SSL_CERT_FILE to a CA bundle",
-    )?;
-    let ca_bundle = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    synod_crypto::client_config(&ca_bundle, None, &["http/1.1"])
-        .with_context(|| format!("{} is not a valid CA bundle", path.display()))
+    synod_http_client::system_tls_config().context("cannot verify the OTLP backend")
 }
 
 #[cfg(test)]
