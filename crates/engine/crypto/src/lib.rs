@@ -22,6 +22,7 @@
 mod authority;
 mod certificate_files;
 mod cipher;
+mod client_ca;
 mod credentials;
 pub mod ed25519;
 mod error;
@@ -29,6 +30,7 @@ mod hash;
 mod host_credentials;
 mod identity;
 mod join_token;
+mod jws;
 mod key_tls;
 mod password;
 mod pem;
@@ -40,6 +42,7 @@ mod validity;
 
 pub use authority::ClusterCa;
 pub use cipher::{CipherKey, decrypt, encrypt};
+pub use client_ca::ClientCa;
 pub use credentials::member_tls::{member_client_config, member_server_config};
 pub use credentials::{MemberCredentials, MemberKey};
 pub use error::Error;
@@ -47,6 +50,7 @@ pub use hash::{HmacKey, Sha256, Sha256Digest, constant_time_eq, hmac_sha256, ran
 pub use host_credentials::HostCredentials;
 pub use identity::{MemberIdentity, common_name};
 pub use join_token::{JoinToken, JoinTokenError, JoinTokens};
+pub use jws::JwsKey;
 pub use key_tls::{peer_key, raw_key_client_config, raw_key_server_config};
 pub use password::PasswordHash;
 pub use provider::install_provider;

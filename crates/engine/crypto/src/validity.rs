@@ -33,7 +33,7 @@ pub fn ca_expiry(path: &Path) -> Result<u64, Error> {
         .try_fold(0, |latest: u64, authority| Ok(latest.max(expiry(authority)?)))
 }
 
-fn expiry(certificate: &CertificateDer<'_>) -> Result<u64, Error> {
+pub(crate) fn expiry(certificate: &CertificateDer<'_>) -> Result<u64, Error> {
     let (_, parsed) =
         X509Certificate::from_der(certificate).map_err(Error::invalid("the certificate"))?;
     Ok(u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0))
