@@ -20,7 +20,7 @@ mod value;
 
 pub use backup::{BackupSecrets, RootKeyScanner};
 pub use error::SecretError;
-pub use record::{SecretInfo, SecretOrigin, SecretVersion};
+pub use record::{SECRETS_PREFIX, SecretInfo, SecretOrigin, SecretVersion, TLS_APP};
 pub use root_key::{ROOT_KEY_FILE, RootKeys};
 pub use store::{PreparedSecret, RootKeyStatus, SecretChange, SecretStore};
 pub use value::SecretValue;

@@ -10,7 +10,10 @@ use synod_store::{KeyValue, Revision};
 use crate::RootKeys;
 use crate::keyring::{Ciphertext, KEYRING_KEY, Keyring};
 
-pub(crate) const SECRETS_PREFIX: &str = "secrets/";
+pub const SECRETS_PREFIX: &str = "secrets/";
+
+/// The owner of the keys of issued certificates. No app can have this name.
+pub const TLS_APP: &str = "_tls";
 
 const HISTORY_MAX: usize = 100;
 

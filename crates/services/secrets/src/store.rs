@@ -111,6 +111,25 @@ impl SecretStore {
             .ok_or_else(|| SecretError::Unreadable { app: app.into(), name: name.into() })
     }
 
+    /// Decrypts the app's current values, by name. A value that cannot be decrypted is `None`.
+    ///
+    /// # Errors
+    /// Fails if the store or the key file cannot be read.
+    pub async fn current_values(
+        &self,
+        app: &str,
+    ) -> Result<BTreeMap<String, Option<SecretValue>>, SecretError> {
+        let listing = self.read(KeyRange::prefix(secret_key(app, ""))).await?;
+        let roots = self.root_keys().await?;
+        let values = listing.secrets.iter().filter_map(|((_, name), record)| {
+            let stored = record.current.as_ref()?;
+            let context = value_context(app, name, stored.version);
+            let value = listing.keyring.decrypt(&roots, &context, &stored.ciphertext);
+            Some((name.clone(), value.ok().flatten().map(SecretValue::new)))
+        });
+        Ok(values.collect())
+    }
+
     /// Returns an empty record for a secret that never existed.
     async fn read_secret(
         &self,

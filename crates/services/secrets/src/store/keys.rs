@@ -9,7 +9,7 @@ use synod_store::{Compare, KeyRange, Op, Put, Txn};
 
 use super::{SecretStore, unchanged_since};
 use crate::keyring::{DataKey, KEYRING_KEY, Keyring};
-use crate::record::SECRETS_PREFIX;
+use crate::record::{SECRETS_PREFIX, TLS_APP};
 use crate::root_key::file_error;
 use crate::{ROOT_KEY_FILE, RootKeys, SecretError};
 
@@ -27,7 +27,9 @@ impl SecretStore {
     /// # Errors
     /// Fails if the store or the key file cannot be read.
     pub async fn key_status(&self) -> Result<RootKeyStatus, SecretError> {
-        let listing = self.read(KeyRange::prefix(SECRETS_PREFIX)).await?;
+        let mut listing = self.read(KeyRange::prefix(SECRETS_PREFIX)).await?;
+        // Certificates are issued again when they are needed.
+        listing.secrets.retain(|((app, _), _)| app != TLS_APP);
         let unreadable = listing.unreadable(&self.root_keys().await?);
         Ok(RootKeyStatus { id: listing.keyring.active_root().map(str::to_owned), unreadable })
     }
