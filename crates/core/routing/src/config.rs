@@ -5,16 +5,28 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use synod_spec::{Resilience, Route};
 use thiserror::Error;
 
-use crate::{ClusterIndex, ErrorCause, RouteTable};
+use crate::host_map::HostMap;
+use crate::{
+    ClusterIndex, ErrorCause, HostPattern, HttpRoute, ProtectedPaths, RouteIndex, RouteTable,
+};
+
+/// The name of the table that all public HTTP and HTTPS listeners use.
+pub const PUBLIC_LISTENER: &str = "public";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoutingConfig {
     revision: u64,
     listeners: BTreeMap<String, ListenerConfig>,
     clusters: Vec<UpstreamCluster>,
+    routes: Vec<HttpRoute>,
+    /// By the name of the listener.
+    tcp_routes: BTreeMap<String, TcpRoute>,
+    public_hosts: HostMap<PublicHost>,
 }
 
 impl RoutingConfig {
@@ -24,7 +36,7 @@ impl RoutingConfig {
     /// Fails if a listener or route refers to a cluster that does not exist.
     pub fn new(
         revision: u64,
-        listeners: BTreeMap<String, ListenerConfig>,
+        mut listeners: BTreeMap<String, ListenerConfig>,
         clusters: Vec<UpstreamCluster>,
     ) -> Result<Self, RoutingConfigError> {
         for (name, listener) in &listeners {
@@ -39,7 +51,51 @@ impl RoutingConfig {
                 return Err(RoutingConfigError::UnknownCluster { listener: name.clone() });
             }
         }
-        Ok(Self { revision, listeners, clusters })
+        let mut routes = index_routes(&mut listeners);
+        link_protected_paths(&mut listeners, &mut routes);
+        let public_hosts = public_hosts(listeners.get(PUBLIC_LISTENER));
+        Ok(Self {
+            revision,
+            listeners,
+            clusters,
+            routes,
+            tcp_routes: BTreeMap::new(),
+            public_hosts,
+        })
+    }
+
+    /// Sets the routes behind TCP listeners, by the name of the listener.
+    #[must_use]
+    pub fn with_tcp_routes(self, tcp_routes: BTreeMap<String, TcpRoute>) -> Self {
+        Self { tcp_routes, ..self }
+    }
+
+    /// Returns the HTTP routes of all listeners, indexed by [`RouteIndex`].
+    #[must_use]
+    pub fn routes(&self) -> &[HttpRoute] {
+        &self.routes
+    }
+
+    /// Returns the TCP routes with the names of their listeners.
+    pub fn tcp_routes(&self) -> impl Iterator<Item = (&str, &TcpRoute)> {
+        self.tcp_routes.iter().map(|(listener, route)| (&**listener, route))
+    }
+
+    #[must_use]
+    pub fn tcp_route(&self, listener: &str) -> Option<&TcpRoute> {
+        self.tcp_routes.get(listener)
+    }
+
+    /// Returns whether a public route for `host` sets `tls`.
+    #[must_use]
+    pub fn is_tls_host(&self, host: &str) -> bool {
+        self.public_hosts.matching(host).any(|host| host.has_tls)
+    }
+
+    /// Returns whether a public route for `host` checks client certificates.
+    #[must_use]
+    pub fn wants_client_cert(&self, host: &str) -> bool {
+        self.public_hosts.matching(host).any(|host| host.wants_client_cert)
     }
 
     /// Returns the store revision that this configuration was compiled from.
@@ -73,6 +129,82 @@ impl RoutingConfig {
     }
 }
 
+fn routes_mut(
+    listeners: &mut BTreeMap<String, ListenerConfig>,
+) -> impl Iterator<Item = &mut HttpRoute> {
+    listeners.values_mut().flat_map(|listener| match listener {
+        ListenerConfig::Http(table) => &mut table.routes[..],
+        ListenerConfig::Tcp(_) => &mut [],
+    })
+}
+
+/// Gives all copies of a route the same index, and returns one copy for each index.
+fn index_routes(listeners: &mut BTreeMap<String, ListenerConfig>) -> Vec<HttpRoute> {
+    let mut indexes = BTreeMap::new();
+    let mut routes = Vec::new();
+    for route in routes_mut(listeners) {
+        // The routes of services' own addresses differ only in their targets.
+        let clusters: Vec<_> = route.targets.iter().map(|target| target.cluster).collect();
+        let next = RouteIndex(routes.len());
+        route.index = *indexes.entry((route.full_name(), clusters)).or_insert(next);
+        if route.index == next {
+            routes.push(route.clone());
+        }
+    }
+    routes
+}
+
+/// Gives each route the protected paths of the clusters that it reaches.
+fn link_protected_paths(
+    listeners: &mut BTreeMap<String, ListenerConfig>,
+    routes: &mut [HttpRoute],
+) {
+    let mut paths = BTreeMap::<_, ProtectedPaths>::new();
+    for route in routes.iter().filter(|route| route.is_protected()) {
+        let route = Arc::new(route.clone());
+        for target in &route.targets {
+            paths.entry(target.cluster).or_default().insert(Arc::clone(&route));
+        }
+    }
+    let paths: BTreeMap<_, _> =
+        paths.into_iter().map(|(id, paths)| (id, Arc::new(paths))).collect();
+    for route in routes_mut(listeners).chain(routes) {
+        // Policies of routes do not apply to calls at a service's stable address.
+        if route.name.is_empty() && route.host == HostPattern::Any {
+            continue;
+        }
+        let called = route.calls.iter().map(|(_, cluster)| *cluster);
+        let clusters = route.targets.iter().map(|target| target.cluster).chain(called);
+        route.protected = clusters.filter_map(|id| Some((id, paths.get(&id)?.clone()))).collect();
+    }
+}
+
+fn public_hosts(listener: Option<&ListenerConfig>) -> HostMap<PublicHost> {
+    let mut hosts = HostMap::<PublicHost>::default();
+    let Some(ListenerConfig::Http(table)) = listener else { return hosts };
+    for route in table.routes() {
+        let host = hosts.entry(&route.host);
+        host.has_tls |= route.spec.tls.is_some();
+        host.wants_client_cert |= route.spec.policies.auth.iter().any(|it| it.client_ca.is_some());
+    }
+    hosts
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct PublicHost {
+    has_tls: bool,
+    wants_client_cert: bool,
+}
+
+/// The route behind a [`ListenerConfig::Tcp`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TcpRoute {
+    pub app: String,
+    pub spec: Arc<Route>,
+    /// The port to open on the public addresses. `None` for the route's stable address.
+    pub public_port: Option<u16>,
+}
+
 /// A configuration is inconsistent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -95,6 +227,10 @@ pub enum ListenerConfig {
 pub struct UpstreamCluster {
     /// `<app>/<service>`.
     pub service: String,
+    /// The name of the service's port.
+    pub port: String,
+    /// The service's settings, which those of a route override.
+    pub resilience: Resilience,
     pub protocol: UpstreamProtocol,
     /// The ready instances.
     pub endpoints: Vec<UpstreamEndpoint>,
@@ -148,6 +284,8 @@ mod tests {
         };
         let mut cluster = UpstreamCluster {
             service: "shop/stock".into(),
+            port: "http".into(),
+            resilience: Resilience::default(),
             protocol: UpstreamProtocol::Http1,
             endpoints: (1..=3).map(endpoint).collect(),
             draining: vec![],

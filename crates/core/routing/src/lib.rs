@@ -23,9 +23,11 @@ mod grpc;
 mod head;
 mod header;
 mod host;
+mod host_map;
 mod inspector;
 mod path;
 mod replacement;
+mod request;
 mod response_framing;
 mod route;
 mod stream;
@@ -39,8 +41,8 @@ pub use bad_request::BadRequestError;
 pub use caller::is_local_caller;
 pub use cause::ErrorCause;
 pub use config::{
-    ListenerConfig, RoutingConfig, RoutingConfigError, UpstreamCluster, UpstreamEndpoint,
-    UpstreamProtocol,
+    ListenerConfig, PUBLIC_LISTENER, RoutingConfig, RoutingConfigError, TcpRoute, UpstreamCluster,
+    UpstreamEndpoint, UpstreamProtocol,
 };
 pub use grpc::{grpc_message, grpc_status, has_grpc_trailers, is_grpc};
 pub use head::{BodyLength, HeadLimits, RequestHead, inspect_head};
@@ -48,11 +50,13 @@ pub use header::{
     HeaderRule, NominationRule, header_rule, is_canonical_name, is_trailer_allowed, nomination_rule,
 };
 pub use host::RequestHost;
+pub use host_map::HostPattern;
 pub use inspector::{Http1Inspector, InspectorStatus};
 pub use path::{as_forwarded, as_matched, has_path_prefix, normalize, with_decoded_slashes};
 pub use replacement::UnreadyInstance;
+pub use request::{RouteError, RouteRequest};
 pub use response_framing::{ResponseFraming, ResponseFramingError};
-pub use route::{ClusterIndex, HostPattern, HttpRoute, RouteTarget};
+pub use route::{ClusterIndex, HttpRoute, ProtectedPaths, RouteIndex, RouteTarget};
 pub use stream::{is_endless, is_stream};
 pub use table::RouteTable;
 pub use timeout::RouteTimeout;

@@ -180,6 +180,21 @@ fn push_escape(out: &mut String, byte: u8) -> Result<(), BadRequestError> {
     Ok(())
 }
 
+/// Decodes all escapes, and keeps malformed ones as they are.
+pub(crate) fn percent_decode(mut text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len());
+    while let [byte, rest @ ..] = text {
+        let digit = |at: usize| rest.get(at).copied().and_then(parse_hex_digit);
+        let (byte, rest) = match (byte, digit(0), digit(1)) {
+            (b'%', Some(high), Some(low)) => (high << 4 | low, &rest[2..]),
+            _ => (*byte, rest),
+        };
+        out.push(byte);
+        text = rest;
+    }
+    out
+}
+
 fn parse_hex_digit(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
 }

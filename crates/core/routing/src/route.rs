@@ -1,8 +1,23 @@
 //! A route: the hosts and path that it matches, and its weighted targets.
 
-/// Maps a host and a path prefix to weighted clusters.
-#[derive(Clone, Debug, PartialEq, Eq)]
+use std::collections::BTreeMap;
+use std::hash::Hasher;
+use std::sync::Arc;
+
+use synod_spec::{Listener, Route, RouteAction};
+
+pub use self::protection::ProtectedPaths;
+use crate::HostPattern;
+use crate::host_map::StableHasher;
+use crate::path::{as_matched, percent_decode};
+
+mod protection;
+mod rewrite;
+
+/// A route whose services are resolved to clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpRoute {
+    pub app: String,
     /// The name in the manifest, or empty for a service's own address.
     pub name: String,
     pub host: HostPattern,
@@ -11,9 +26,75 @@ pub struct HttpRoute {
     pub targets: Vec<RouteTarget>,
     /// `None` means no limit.
     pub timeout: Option<crate::RouteTimeout>,
+    /// The conditions, action and policies.
+    pub spec: Arc<Route>,
+    /// The clusters that aggregation and authentication call.
+    pub calls: Vec<(Listener, ClusterIndex)>,
+    /// The reason why the route answers 503. It stays in the table, so that its requests do not
+    /// fall through to a laxer route.
+    pub unavailable: Option<String>,
+    /// Set by [`RoutingConfig::new`](crate::RoutingConfig::new).
+    pub index: RouteIndex,
+    /// Set by [`RoutingConfig::new`](crate::RoutingConfig::new).
+    pub protected: BTreeMap<ClusterIndex, Arc<ProtectedPaths>>,
 }
 
 impl HttpRoute {
+    /// Returns `<app>/<name>`.
+    #[must_use]
+    pub fn full_name(&self) -> String {
+        format!("{}/{}", self.app, self.name)
+    }
+
+    #[must_use]
+    pub fn call_cluster(&self, call: &Listener) -> Option<ClusterIndex> {
+        self.calls.iter().find(|(known, _)| known == call).map(|(_, cluster)| *cluster)
+    }
+
+    /// Returns the segments to match, with `None` for a capture. An exact path's trailing slash
+    /// counts as an empty segment.
+    pub fn segments(&self) -> impl Iterator<Item = Option<&str>> {
+        let trimmed = self.path.strip_suffix('/').filter(|_| !self.spec.conditions.exact);
+        let segments = trimmed.unwrap_or(&self.path).split('/').skip(1);
+        segments.map(|segment| self.capture_name(segment).is_none().then_some(segment))
+    }
+
+    /// Returns the name and the decoded value of each capture in `path`, which matched this route.
+    #[must_use]
+    pub fn captures(&self, path: &str) -> Vec<(&str, Vec<u8>)> {
+        let path = as_matched(path);
+        let names = self.path.split('/').map(|segment| self.capture_name(segment));
+        let pairs = names.zip(path.split('/'));
+        pairs.filter_map(|(name, value)| Some((name?, percent_decode(value.as_bytes())))).collect()
+    }
+
+    fn capture_name<'a>(&self, segment: &'a str) -> Option<&'a str> {
+        let name = segment.strip_prefix('{')?.strip_suffix('}')?;
+        matches!(self.spec.action, RouteAction::Aggregate(_)).then_some(name)
+    }
+
+    /// Orders routes with the same host and path. The greatest wins.
+    pub(crate) fn condition_rank(&self) -> (bool, usize, usize) {
+        let conditions = &self.spec.conditions;
+        (!conditions.methods.is_empty(), conditions.headers.len(), conditions.query.len())
+    }
+
+    /// Picks the target for `key` by weighted rendezvous hashing. When a target's weight rises,
+    /// keys move only to that target.
+    #[must_use]
+    pub fn pick_sticky(&self, key: &[u8]) -> Option<ClusterIndex> {
+        let targets = self.targets.iter().zip(&self.spec.to).filter(|(to, _)| to.weight > 0);
+        let scores = targets.map(|(target, declared)| {
+            let mut hasher = StableHasher::default();
+            for part in [declared.service.as_bytes(), b":", declared.port.as_bytes(), b":", key] {
+                hasher.write(part);
+            }
+            let uniform = hasher.finish() as f64 / u64::MAX as f64;
+            (uniform.ln() / f64::from(target.weight), target.cluster)
+        });
+        scores.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, cluster)| cluster)
+    }
+
     /// Uses `random` to pick a target with a probability proportional to its weight. Returns `None`
     /// if all weights are zero.
     #[must_use]
@@ -47,50 +128,9 @@ pub struct RouteTarget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterIndex(pub usize);
 
-/// The hosts that a route matches.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HostPattern {
-    Any,
-    /// One host, in lowercase.
-    Exact(String),
-    /// `*.suffix`. Holds the lowercase suffix without its leading dot.
-    Subdomains(String),
-}
-
-impl HostPattern {
-    /// Parses `*`, `*.suffix` or a host name.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        let text = text.to_ascii_lowercase();
-        match text.strip_prefix("*.") {
-            Some(suffix) => Self::Subdomains(suffix.to_owned()),
-            None if text == "*" => Self::Any,
-            None => Self::Exact(text),
-        }
-    }
-
-    /// Returns whether the pattern matches `host`, which must be lowercase and have no port.
-    #[must_use]
-    pub fn matches(&self, host: &str) -> bool {
-        match self {
-            Self::Any => true,
-            Self::Subdomains(suffix) => host
-                .strip_suffix(suffix.as_str())
-                .is_some_and(|rest| rest.len() > 1 && rest.ends_with('.')),
-            Self::Exact(exact) => exact == host,
-        }
-    }
-}
-
-impl std::fmt::Display for HostPattern {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Any => f.write_str("*"),
-            Self::Subdomains(suffix) => write!(f, "*.{suffix}"),
-            Self::Exact(host) => f.write_str(host),
-        }
-    }
-}
+/// An index into a configuration's routes. A route has the same index on every listener.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RouteIndex(pub usize);
 
 #[cfg(test)]
 mod tests {
@@ -106,7 +146,7 @@ mod tests {
             host: HostPattern::Any,
             path: "/".into(),
             targets: targets.collect(),
-            timeout: None,
+            ..HttpRoute::default()
         }
     }
 
@@ -125,6 +165,26 @@ mod tests {
         assert_eq!(route(&[0, 0]).pick(7), None);
         assert_eq!(route(&[0]).pick(7), None);
         assert_eq!(route(&[]).pick(7), None);
+    }
+
+    #[test]
+    fn sticky_keys_move_only_to_the_target_that_gains_weight() {
+        let picks = |weights: &[u32]| -> Vec<usize> {
+            let to = ["a", "b", "c"].map(|name| synod_spec::RouteTarget {
+                service: name.into(),
+                port: "http".into(),
+                weight: 1,
+            });
+            let spec = Arc::new(Route { to: to.into(), ..Route::default() });
+            let route = HttpRoute { spec, ..route(weights) };
+            (0..4000).map(|key| route.pick_sticky(key.to_string().as_bytes()).unwrap().0).collect()
+        };
+        let (before, after) = (picks(&[60, 10, 30]), picks(&[40, 40, 20]));
+        assert!(before.iter().zip(&after).all(|(before, after)| before == after || *after == 1));
+        for (target, expected) in [2400, 400, 1200].into_iter().enumerate() {
+            let count = before.iter().filter(|&&pick| pick == target).count();
+            assert!(count.abs_diff(expected) < 100, "{count} for {expected}");
+        }
     }
 
     proptest! {

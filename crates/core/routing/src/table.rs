@@ -1,90 +1,124 @@
 //! Finds the route of a request.
 //!
-//! A route matches a host and a path prefix. As in the Kubernetes Gateway API, the most specific
-//! host wins (exact, then longest suffix, then any), and then the longest path. Ties go to the
-//! first route.
+//! As in the Kubernetes Gateway API, the most specific host wins (exact, then longest suffix, then
+//! any), then an exact path, the longest prefix, a method, the most headers, and the most query
+//! parameters. A literal segment wins over a capture. Ties go to the first route.
+//!
+//! Each host has a tree of path segments, so a lookup does not depend on the number of routes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
-use crate::path::{as_matched, has_path_prefix, with_decoded_slashes};
-use crate::{BadRequestError, HostPattern, HttpRoute};
+use crate::host_map::{HostMap, TextMap};
+use crate::path::{as_matched, normalize, with_decoded_slashes};
+use crate::{BadRequestError, HostPattern, HttpRoute, RouteError, RouteRequest};
 
-/// Routes indexed by host pattern.
+/// The routes of a listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteTable {
-    exact: BTreeMap<String, Vec<HttpRoute>>,
-    /// Longest suffix first.
-    by_suffix: Vec<(String, Vec<HttpRoute>)>,
-    any: Vec<HttpRoute>,
+    /// In order of precedence.
+    pub(crate) routes: Vec<HttpRoute>,
+    hosts: HostMap<PathNode>,
 }
 
 impl RouteTable {
     #[must_use]
     pub fn new(routes: impl IntoIterator<Item = HttpRoute>) -> Self {
-        let mut by_suffix: BTreeMap<String, Vec<HttpRoute>> = BTreeMap::new();
-        let mut table = Self::default();
-        for route in routes {
-            let group = match &route.host {
-                HostPattern::Any => &mut table.any,
-                HostPattern::Subdomains(suffix) => by_suffix.entry(suffix.clone()).or_default(),
-                HostPattern::Exact(host) => table.exact.entry(host.clone()).or_default(),
-            };
-            group.push(route);
+        let mut routes: Vec<_> = routes.into_iter().collect();
+        // The sort is stable, so ties go to the first route.
+        routes.sort_by_cached_key(|route| {
+            let literals: Vec<_> = route.segments().map(|segment| segment.is_some()).collect();
+            let path = (route.spec.conditions.exact, literals.len(), literals);
+            let host = (Reverse(route.host.specificity()), route.host.to_string());
+            (host, Reverse((path, route.condition_rank())))
+        });
+        let mut hosts = HostMap::<PathNode>::default();
+        for (position, route) in routes.iter().enumerate() {
+            hosts.entry(&route.host).insert(route, position);
         }
-        table.by_suffix = by_suffix.into_iter().collect();
-        table.by_suffix.sort_by_key(|(suffix, _)| Reverse(suffix.len()));
-        let groups =
-            table.exact.values_mut().chain(table.by_suffix.iter_mut().map(|(_, group)| group));
-        for group in groups.chain([&mut table.any]) {
-            // The sort is stable, so ties go to the first route.
-            group.sort_by_key(|route| Reverse(route.path.trim_end_matches('/').len()));
-        }
-        table
+        Self { routes, hosts }
     }
 
-    /// Returns the best route. `host` must be lowercase and have no port, and `path` must come from
-    /// [`as_matched`](crate::as_matched).
+    /// Creates the table of a route's stable address, which ignores the host.
     #[must_use]
-    pub fn find(&self, host: &str, path: &str) -> Option<&HttpRoute> {
-        let exact = self.exact.get(host);
-        let by_suffix = self
-            .by_suffix
-            .iter()
-            .filter(|(_, routes)| routes.first().is_some_and(|route| route.host.matches(host)))
-            .map(|(_, routes)| routes);
-        let mut groups = exact.into_iter().chain(by_suffix).chain([&self.any]);
-        groups.find_map(|routes| routes.iter().find(|route| matches_path(route, path)))
+    pub fn for_any_host(route: HttpRoute) -> Self {
+        let mut hosts = HostMap::<PathNode>::default();
+        hosts.entry(&HostPattern::Any).insert(&route, 0);
+        Self { routes: vec![route], hosts }
     }
 
-    /// Checks that the normalized `path` still matches `route` if `%2F` is read as a slash.
+    /// Returns the route that serves `request`.
     ///
     /// # Errors
-    /// Fails if it then matches another route, or none.
-    pub fn check_slashes(
-        &self,
-        host: &str,
-        path: &str,
-        route: &HttpRoute,
-    ) -> Result<(), BadRequestError> {
-        let Some(decoded) = with_decoded_slashes(path) else { return Ok(()) };
-        match self.find(host, &as_matched(&decoded)) {
-            Some(decoded) if std::ptr::eq(decoded, route) => Ok(()),
-            _ => Err(BadRequestError::EscapeForbidden),
+    /// Fails if the path is ambiguous, if no available route matches, or if the request would
+    /// bypass the policies of another route.
+    pub fn resolve(&self, request: &RouteRequest<'_>) -> Result<&HttpRoute, RouteError> {
+        // `OPTIONS *` addresses the whole host, so it counts as `/`.
+        let normalized = normalize(if request.path == "*" { "/" } else { request.path })?;
+        let path = as_matched(&normalized);
+        let Some(position) = self.find(request, &path) else {
+            return Err(RouteError::NoRoute { host: request.host.into(), path: path.into() });
+        };
+        if let Some(decoded) = with_decoded_slashes(&normalized)
+            && self.find(request, &as_matched(&decoded)) != Some(position)
+        {
+            return Err(BadRequestError::EscapeForbidden.into());
         }
+        let route = &self.routes[position];
+        if let Some(reason) = route.unavailable.clone() {
+            return Err(RouteError::Unavailable { route: route.full_name(), reason });
+        }
+        if !route.protected.is_empty() {
+            route.check_protection(request)?;
+        }
+        Ok(route)
     }
 
     /// Returns all routes in order of precedence.
     pub fn routes(&self) -> impl Iterator<Item = &HttpRoute> {
-        let by_suffix = self.by_suffix.iter().flat_map(|(_, routes)| routes);
-        self.exact.values().flatten().chain(by_suffix).chain(&self.any)
+        self.routes.iter()
+    }
+
+    fn find(&self, request: &RouteRequest<'_>, path: &str) -> Option<usize> {
+        let is_met = |position: &usize| request.meets(&self.routes[*position].spec.conditions);
+        self.hosts.matching(request.host).find_map(|root| root.find(path, &is_met))
     }
 }
 
-/// Returns whether `route` matches `path`. `OPTIONS *` addresses the whole host, so it counts as
-/// `/`.
-fn matches_path(route: &HttpRoute, path: &str) -> bool {
-    has_path_prefix(if path == "*" { "/" } else { path }, &route.path)
+/// The positions of the routes for one path, and the nodes of longer paths.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct PathNode {
+    exact: Vec<usize>,
+    prefix: Vec<usize>,
+    literals: TextMap<PathNode>,
+    capture: Option<Box<PathNode>>,
+}
+
+impl PathNode {
+    fn insert(&mut self, route: &HttpRoute, position: usize) {
+        let node = route.segments().fold(self, |node, segment| match segment {
+            Some(literal) => node.literals.entry(literal.to_owned()).or_default(),
+            None => node.capture.get_or_insert_default(),
+        });
+        match route.spec.conditions.exact {
+            true => node.exact.push(position),
+            false => node.prefix.push(position),
+        }
+    }
+
+    /// Returns the lowest position that matches. `rest` is the part of the path below this node.
+    fn find(&self, rest: &str, is_met: &impl Fn(&usize) -> bool) -> Option<usize> {
+        let specific = match rest.strip_prefix('/') {
+            None => self.exact.iter().copied().find(is_met),
+            Some(tail) => {
+                let end = tail.bytes().position(|byte| byte == b'/').unwrap_or(tail.len());
+                let (segment, rest) = tail.split_at(end);
+                let capture = self.capture.as_deref().filter(|_| !segment.is_empty());
+                let children = self.literals.get(segment).into_iter().chain(capture);
+                children.filter_map(|child| child.find(rest, is_met)).min()
+            }
+        };
+        specific.or_else(|| self.prefix.iter().copied().find(is_met))
+    }
 }
 
 #[cfg(test)]
@@ -95,11 +129,13 @@ mod tests {
 
     fn route(n: usize, host: &str, path: &str) -> HttpRoute {
         let host = HostPattern::parse(host);
-        HttpRoute { name: n.to_string(), host, path: path.into(), targets: vec![], timeout: None }
+        HttpRoute { name: n.to_string(), host, path: path.into(), ..HttpRoute::default() }
     }
 
     fn find(table: &RouteTable, host: &str, path: &str) -> Option<String> {
-        table.find(host, path).map(|route| route.name.clone())
+        let headers = &http::HeaderMap::new();
+        let request = RouteRequest { method: "GET", host, path, query: None, headers };
+        table.resolve(&request).ok().map(|route| route.name.clone())
     }
 
     #[test]
@@ -136,7 +172,32 @@ mod tests {
         assert_eq!(find(&table, "b", "/x"), None);
     }
 
-    /// A simple reference implementation of `RouteTable::find`.
+    #[test]
+    fn only_aggregates_capture_segments() {
+        let action = synod_spec::RouteAction::Aggregate([].into());
+        let spec = synod_spec::Route { action, ..Default::default() }.into();
+        let page = HttpRoute { spec, ..route(0, "a", "/{kind}/{id}") };
+        let table = RouteTable::new([page, route(1, "a", "/x/{id}"), route(2, "a", "/x")]);
+        for (path, expected) in [("/x/7", "0"), ("/x/{id}", "1"), ("/x/", "2")] {
+            assert_eq!(find(&table, "a", path).as_deref(), Some(expected), "{path}");
+        }
+    }
+
+    #[test]
+    fn examines_one_of_many_routes() {
+        let routes = (0..10_000).map(|n| route(n, &format!("*.h{}", n % 100), &format!("/{n}")));
+        let table = RouteTable::new(routes);
+        let examined = std::cell::Cell::new(0);
+        for root in table.hosts.matching("a.h42") {
+            root.find("/9942/x", &|_| {
+                examined.set(examined.get() + 1);
+                false
+            });
+        }
+        assert_eq!(examined.get(), 1);
+    }
+
+    /// A simple reference implementation of `RouteTable::resolve`.
     fn reference_find(routes: &[HttpRoute], host: &str, path: &str) -> Option<String> {
         let segments = |text: &str| -> Vec<String> {
             text.split('/').filter(|s| !s.is_empty()).map(str::to_owned).collect()

@@ -26,7 +26,7 @@ struct IndexLink<'a> {
     is_service: bool,
     name: &'a str,
     address: String,
-    /// False for a wildcard host, which cannot be linked.
+    /// False for a wildcard host or a capture, which cannot be linked.
     is_exact: bool,
 }
 
@@ -78,15 +78,15 @@ impl<'a> IndexPage<'a> {
         let port = port.map(|port| format!(":{port}")).unwrap_or_default();
         for route in table.routes() {
             let target = route.targets.first().map(|target| config.cluster(target.cluster));
-            let Some((app, service)) = target.and_then(|to| to.service.split_once('/')) else {
-                continue;
-            };
+            let names = target.and_then(|to| to.service.split_once('/'));
+            let (app, service) = names.unwrap_or((&route.app, ""));
             let is_service = route.name.is_empty();
             apps.entry(app).or_default().push(IndexLink {
                 is_service,
                 name: if is_service { service } else { &route.name },
                 address: format!("{}{port}{}", route.host, route.path),
-                is_exact: matches!(route.host, HostPattern::Exact(_)),
+                is_exact: matches!(route.host, HostPattern::Exact(_))
+                    && route.segments().all(|it| it.is_some()),
             });
         }
         apps.values_mut().for_each(|links| links.sort_unstable());

@@ -1,17 +1,20 @@
 //! Compiles the store's objects into a routing configuration.
 
+mod routes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use synod_placement::{Desired, Exit, ExitCause, Instance, InstanceStatus, JobState, Phase};
 use synod_registry::{AddressKey, InstanceHealth, Registration};
 use synod_routing::{
-    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
-    RoutingConfig, UnreadyInstance, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
+    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, PUBLIC_LISTENER, RouteTable, RouteTarget,
+    RouteTimeout, RoutingConfig, TcpRoute, UnreadyInstance, UpstreamCluster, UpstreamEndpoint,
+    UpstreamProtocol,
 };
 use synod_spec::{App, Port, Protocol as PortProtocol, ROUTE_TIMEOUT, Service};
 
+use self::routes::MatchKey;
 use super::RejectedObject;
 use super::mirror::StoreMirror;
 use crate::downstream::GATEWAY;
@@ -27,6 +30,8 @@ pub(super) struct CompiledConfig {
 /// Compiles the mirrored objects. Invalid objects are skipped and listed in the result.
 pub(super) fn compile(mirror: &StoreMirror) -> CompiledConfig {
     let mut compiler = ConfigCompiler::new(mirror);
+    // These come first, so that they win ties.
+    compiler.routes.extend(mirror.unreadable_routes.values().flatten().cloned());
     for record in mirror.apps().values() {
         compiler.add_services(&record.app);
         compiler.add_routes(&record.app);
@@ -41,9 +46,11 @@ struct ConfigCompiler<'a> {
     cluster_ids: BTreeMap<(&'a str, &'a str, &'a str), ClusterIndex>,
     listeners: BTreeMap<String, ListenerConfig>,
     addresses: BTreeSet<AddressKey>,
-    public_routes: Vec<HttpRoute>,
-    /// The object that has claimed each host and path.
-    owners: BTreeMap<(String, String), String>,
+    /// The routes of the loopback listener.
+    routes: Vec<HttpRoute>,
+    /// The object that has claimed each match, and its position in `routes`.
+    owners: BTreeMap<MatchKey, (String, usize)>,
+    tcp_routes: BTreeMap<String, TcpRoute>,
     rejected: Vec<RejectedObject>,
 }
 
@@ -55,7 +62,8 @@ impl<'a> ConfigCompiler<'a> {
             cluster_ids: BTreeMap::new(),
             listeners: BTreeMap::new(),
             addresses: BTreeSet::new(),
-            public_routes: Vec::new(),
+            routes: Vec::new(),
+            tcp_routes: BTreeMap::new(),
             owners: BTreeMap::new(),
             rejected: mirror.unreadable().collect(),
         }
@@ -74,12 +82,9 @@ impl<'a> ConfigCompiler<'a> {
             if let Some(port) = web_port(service) {
                 let id = self.cluster_ids[&(&*app.name, &*service.name, port)];
                 let host = format!("{}.{}.localhost", service.name, app.name);
-                let route = HttpRoute { host: HostPattern::parse(&host), ..catch_all_route(id) };
-                self.add_public_route(
-                    route,
-                    &host,
-                    format!("service {}/{}", app.name, service.name),
-                );
+                let route =
+                    HttpRoute { host: HostPattern::parse(&host), ..catch_all_route(app, id) };
+                self.add_gateway_route(route, format!("service {}/{}", app.name, service.name));
             }
         }
     }
@@ -105,58 +110,10 @@ impl<'a> ConfigCompiler<'a> {
         let listener = match port.protocol {
             PortProtocol::Tcp => ListenerConfig::Tcp(id),
             PortProtocol::Grpc | PortProtocol::Http => {
-                ListenerConfig::Http(RouteTable::new([catch_all_route(id)]))
+                ListenerConfig::Http(RouteTable::new([catch_all_route(app, id)]))
             }
         };
         self.add_listener(AddressKey::service(&app.name, &service.name, name), listener);
-    }
-
-    fn add_routes(&mut self, app: &'a App) {
-        for route in app.routes.values() {
-            let object = format!("route {}/{}", app.name, route.name);
-            let targets = match self.targets(app, route) {
-                Ok(targets) => targets,
-                Err(reason) => {
-                    self.rejected.push(RejectedObject { object, reason });
-                    continue;
-                }
-            };
-            let compiled = HttpRoute {
-                name: route.name.clone(),
-                host: HostPattern::parse(&route.host),
-                path: route.path.clone(),
-                targets,
-                timeout: timeout(route.timeout),
-            };
-            let any_host_route = HttpRoute { host: HostPattern::Any, ..compiled.clone() };
-            let key = AddressKey::route(&app.name, &route.name);
-            self.add_listener(key, ListenerConfig::Http(RouteTable::new([any_host_route])));
-            self.add_public_route(compiled, &route.host, object);
-        }
-    }
-
-    fn targets(&self, app: &App, route: &synod_spec::Route) -> Result<Vec<RouteTarget>, String> {
-        let mut targets = Vec::new();
-        for destination in &route.to {
-            let key = (&*app.name, &*destination.service, &*destination.port);
-            let Some(&cluster) = self.cluster_ids.get(&key) else {
-                return Err(format!(
-                    "service {} has no port {}",
-                    destination.service, destination.port
-                ));
-            };
-            if self.clusters[cluster.0].protocol == UpstreamProtocol::Tcp {
-                return Err(format!(
-                    "port {} of {} does not speak HTTP",
-                    destination.port, destination.service
-                ));
-            }
-            targets.push(RouteTarget { cluster, weight: destination.weight });
-        }
-        if targets.iter().all(|target| target.weight == 0) {
-            return Err("no target has a weight above 0".into());
-        }
-        Ok(targets)
     }
 
     fn add_listener(&mut self, key: AddressKey, listener: ListenerConfig) {
@@ -164,47 +121,35 @@ impl<'a> ConfigCompiler<'a> {
         self.addresses.insert(key);
     }
 
-    /// Adds a route to the gateway's listener, unless another has its host and path.
-    fn add_public_route(&mut self, route: HttpRoute, host: &str, object: String) {
-        let key = (host.to_ascii_lowercase(), route.path.trim_end_matches('/').to_owned());
-        if let Some(other) = self.owners.get(&key) {
-            let reason = format!("{other} already matches {host}{}", route.path);
-            self.rejected.push(RejectedObject { object, reason });
-            return;
-        }
-        self.owners.insert(key, object);
-        self.public_routes.push(route);
-    }
-
     fn finish(mut self) -> CompiledConfig {
-        let table = RouteTable::new(std::mem::take(&mut self.public_routes));
-        self.listeners.insert(GATEWAY.to_owned(), ListenerConfig::Http(table));
+        let public = self.routes.iter().filter(|route| !is_local_host(&route.host)).cloned();
+        let public = ListenerConfig::Http(RouteTable::new(public));
+        self.listeners.insert(PUBLIC_LISTENER.to_owned(), public);
+        self.listeners
+            .insert(GATEWAY.to_owned(), ListenerConfig::Http(RouteTable::new(self.routes)));
         let revision = self.mirror.revision().get();
         let config = RoutingConfig::new(revision, self.listeners, self.clusters)
-            .expect("targets come from the clusters compiled with them");
+            .expect("targets come from the clusters compiled with them")
+            .with_tcp_routes(self.tcp_routes);
         CompiledConfig { config, addresses: self.addresses, rejected: self.rejected }
     }
 }
 
-/// Converts a manifest's timeout. The default value limits idle time, and any other limits the
-/// whole request.
-fn timeout(duration: Duration) -> Option<RouteTimeout> {
-    match duration {
-        Duration::ZERO => None,
-        ROUTE_TIMEOUT => Some(RouteTimeout::Idle(duration)),
-        _ => Some(RouteTimeout::Total(duration)),
-    }
+/// Returns whether only the loopback listener serves `host`.
+fn is_local_host(host: &HostPattern) -> bool {
+    let (HostPattern::Exact(name) | HostPattern::Subdomains(name)) = host else { return false };
+    name.trim_end_matches('.').rsplit('.').next() == Some("localhost")
 }
 
 /// Returns a route that sends all requests to `cluster`. Responses have no time limit, because no
 /// manifest could raise it, and sagas and subscriptions have their own timeouts.
-fn catch_all_route(cluster: ClusterIndex) -> HttpRoute {
+fn catch_all_route(app: &App, cluster: ClusterIndex) -> HttpRoute {
     HttpRoute {
-        name: String::new(),
-        host: HostPattern::Any,
+        app: app.name.clone(),
         path: "/".to_owned(),
         targets: vec![RouteTarget { cluster, weight: 1 }],
         timeout: Some(RouteTimeout::Upload(ROUTE_TIMEOUT)),
+        ..HttpRoute::default()
     }
 }
 
@@ -254,6 +199,8 @@ fn build_cluster(
     };
     UpstreamCluster {
         service: format!("{}/{}", app.name, service.name),
+        port: port.name.clone(),
+        resilience: service.resilience.clone(),
         protocol,
         endpoints,
         draining,

@@ -1,5 +1,7 @@
 //! An in-memory copy of the store's objects from which the gateway's configuration is compiled.
 
+mod unreadable;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -8,6 +10,7 @@ use synod_jobs::AppRecord;
 use synod_jobs::keys::{self, ObjectKey};
 use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_registry::{AddressKey, Registration, RegistrationKey};
+use synod_routing::HttpRoute;
 use synod_store::{Error, EventKind, KeyValue, Revision, Store};
 
 use super::RejectedObject;
@@ -27,6 +30,8 @@ pub(super) struct StoreMirror {
     pub(super) addresses: GatewayAddressBook,
     /// Decoding errors, by store key.
     unreadable: BTreeMap<String, String>,
+    /// The protected routes of apps that failed to decode, by app.
+    pub(super) unreadable_routes: BTreeMap<String, Vec<HttpRoute>>,
 }
 
 impl StoreMirror {
@@ -43,6 +48,7 @@ impl StoreMirror {
             registrations: BTreeMap::new(),
             addresses: GatewayAddressBook::new(store, node),
             unreadable: BTreeMap::new(),
+            unreadable_routes: BTreeMap::new(),
         }
     }
 
@@ -72,6 +78,7 @@ impl StoreMirror {
             registrations,
             addresses,
             unreadable,
+            unreadable_routes,
         } = self;
         nodes.clear();
         apps.clear();
@@ -81,6 +88,7 @@ impl StoreMirror {
         registrations.clear();
         addresses.clear();
         unreadable.clear();
+        unreadable_routes.clear();
     }
 
     pub(super) fn revision(&self) -> Revision {
@@ -180,6 +188,11 @@ impl StoreMirror {
             match ObjectKey::parse(&kv.key) {
                 Some(ObjectKey::App { app }) => {
                     let value = is_put.then(|| decode_app(app, kv));
+                    self.unreadable_routes.remove(app);
+                    if matches!(value, Some(Err(_))) {
+                        let routes = unreadable::protected_routes(app, &kv.value);
+                        self.unreadable_routes.insert(app.to_owned(), routes);
+                    }
                     set(&mut self.apps, app.to_owned(), value)
                 }
                 Some(ObjectKey::Instance { app, id }) => {

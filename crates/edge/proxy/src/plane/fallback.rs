@@ -39,6 +39,8 @@ impl FallbackProxy {
             endpoints: Vec::new(),
             unready_reasons: vec![reason.to_owned()],
             is_being_replaced: false,
+            port: String::new(),
+            resilience: synod_spec::Resilience::default(),
             draining: Vec::new(),
         };
         let config =
@@ -64,6 +66,6 @@ fn catch_all_route(cluster: ClusterIndex) -> HttpRoute {
         host: HostPattern::Any,
         path: "/".to_owned(),
         targets: vec![RouteTarget { cluster, weight: 1 }],
-        timeout: None,
+        ..HttpRoute::default()
     }
 }

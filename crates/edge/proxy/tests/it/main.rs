@@ -2,6 +2,7 @@
 
 mod bad_requests;
 mod causes;
+mod conformance;
 mod failures;
 mod forwarding;
 mod gateway;

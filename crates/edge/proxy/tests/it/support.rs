@@ -167,12 +167,14 @@ pub(crate) fn cluster(
         draining: Vec::new(),
         unready_reasons: vec!["stock-0-3 restarts in 4s: exited with code 3".into()],
         is_being_replaced: false,
+        port: "http".into(),
+        resilience: synod_spec::Resilience::default(),
     }
 }
 
 pub(crate) fn route(host: &str, path: &str, targets: Vec<RouteTarget>) -> HttpRoute {
     let host = HostPattern::parse(host);
-    HttpRoute { name: "all".into(), host, path: path.into(), targets, timeout: None }
+    HttpRoute { name: "all".into(), host, path: path.into(), targets, ..HttpRoute::default() }
 }
 
 /// Starts an HTTP/1.1 and HTTP/2 endpoint that echoes each request: `METHOD target`, the headers, a

@@ -1,0 +1,149 @@
+//! Compiles the routes that apps declare.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use synod_registry::AddressKey;
+use synod_routing::{
+    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
+    TcpRoute, UpstreamProtocol,
+};
+use synod_spec::{App, ROUTE_TIMEOUT, Route, RouteAction, RouteConditions};
+
+use super::{ConfigCompiler, RejectedObject};
+
+impl ConfigCompiler<'_> {
+    pub(super) fn add_routes(&mut self, app: &App) {
+        for spec in app.routes.values() {
+            let object = format!("route {}/{}", app.name, spec.name);
+            let route = self.compile_route(&app.name, spec);
+            if let Some(reason) = route.unavailable.clone() {
+                self.rejected.push(RejectedObject { object: object.clone(), reason });
+                if spec.is_tcp() || !route.is_protected() {
+                    continue;
+                }
+            }
+            let key = AddressKey::route(&app.name, &spec.name);
+            if let RouteAction::Tcp { port } = spec.action {
+                self.add_tcp_route(route, port, key, object);
+            } else {
+                self.add_listener(
+                    key,
+                    ListenerConfig::Http(RouteTable::for_any_host(route.clone())),
+                );
+                self.add_gateway_route(route, object);
+            }
+        }
+    }
+
+    /// Resolves a route's services. The route is unavailable if one of them is unusable.
+    fn compile_route(&self, app: &str, spec: &Route) -> HttpRoute {
+        let mut unavailable = None;
+        let mut resolve = |service: &str, port: &str| {
+            let cluster = self.cluster(app, service, port, spec);
+            cluster.map_err(|reason| unavailable = unavailable.take().or(Some(reason))).ok()
+        };
+        let targets = spec.to.iter().filter_map(|to| {
+            Some(RouteTarget { cluster: resolve(&to.service, &to.port)?, weight: to.weight })
+        });
+        let targets: Vec<_> = targets.collect();
+        let calls = spec.calls().into_iter();
+        let calls = calls.filter_map(|to| Some((to.clone(), resolve(&to.service, &to.port)?)));
+        let calls = calls.collect();
+        let needs_target = spec.action == RouteAction::Forward || spec.is_tcp();
+        if needs_target && targets.iter().all(|target| target.weight == 0) {
+            unavailable.get_or_insert_with(|| "no target has a weight above 0".into());
+        }
+        HttpRoute {
+            app: app.to_owned(),
+            name: spec.name.clone(),
+            host: HostPattern::parse(&spec.host),
+            path: spec.path.clone(),
+            targets,
+            timeout: timeout(spec.timeout),
+            spec: Arc::new(spec.clone()),
+            calls,
+            unavailable,
+            ..HttpRoute::default()
+        }
+    }
+
+    fn cluster(
+        &self,
+        app: &str,
+        service: &str,
+        port: &str,
+        route: &Route,
+    ) -> Result<ClusterIndex, String> {
+        let Some(&cluster) = self.cluster_ids.get(&(app, service, port)) else {
+            return Err(format!("service {service} has no port {port}"));
+        };
+        if self.clusters[cluster.0].protocol == UpstreamProtocol::Tcp && !route.is_tcp() {
+            return Err(format!("port {port} of {service} does not speak HTTP"));
+        }
+        Ok(cluster)
+    }
+
+    /// Adds the listeners for a TCP route's stable address and for its public port.
+    fn add_tcp_route(&mut self, route: HttpRoute, port: u16, key: AddressKey, object: String) {
+        let Some(cluster) = route.pick(0) else { return };
+        let route = TcpRoute { app: route.app, spec: route.spec, public_port: None };
+        self.tcp_routes.insert(key.to_string(), route.clone());
+        self.add_listener(key, ListenerConfig::Tcp(cluster));
+        let name = format!("tcp:{port}");
+        if let Some(TcpRoute { app, spec, .. }) = self.tcp_routes.get(&name) {
+            let reason = format!("route {app}/{} already publishes port {port}", spec.name);
+            self.rejected.push(RejectedObject { object, reason });
+            return;
+        }
+        self.listeners.insert(name.clone(), ListenerConfig::Tcp(cluster));
+        self.tcp_routes.insert(name, TcpRoute { public_port: Some(port), ..route });
+    }
+
+    /// Adds a route to the gateway's listener, unless another matches the same requests.
+    pub(super) fn add_gateway_route(&mut self, route: HttpRoute, object: String) {
+        let key = MatchKey::new(&route);
+        let Some((owner, position)) = self.owners.get(&key) else {
+            self.owners.insert(key, (object, self.routes.len()));
+            self.routes.push(route);
+            return;
+        };
+        let reason = format!("{owner} already matches {}{}", route.host, route.path);
+        // The requests of a protected route must not go to an open one.
+        if route.is_protected() && !self.routes[*position].is_protected() {
+            self.routes[*position] = HttpRoute { unavailable: Some(reason.clone()), ..route };
+        }
+        self.rejected.push(RejectedObject { object, reason });
+    }
+}
+
+/// Equal for routes that match the same requests.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MatchKey {
+    host: String,
+    segments: Vec<Option<String>>,
+    exact: bool,
+    methods: BTreeSet<String>,
+    headers: BTreeMap<String, String>,
+    query: BTreeMap<String, String>,
+}
+
+impl MatchKey {
+    fn new(route: &HttpRoute) -> Self {
+        let RouteConditions { exact, methods, headers, query } = route.spec.conditions.clone();
+        let segments = route.segments().map(|segment| segment.map(str::to_owned)).collect();
+        let methods = methods.into_iter().collect();
+        Self { host: route.host.to_string(), segments, exact, methods, headers, query }
+    }
+}
+
+/// Converts a manifest's timeout. The default value limits idle time, and any other limits the
+/// whole request.
+fn timeout(duration: Duration) -> Option<RouteTimeout> {
+    match duration {
+        Duration::ZERO => None,
+        ROUTE_TIMEOUT => Some(RouteTimeout::Idle(duration)),
+        _ => Some(RouteTimeout::Total(duration)),
+    }
+}
