@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
-use synod_diagnose::doctor::{CheckState, DoctorFinding, cluster, disk, pbft, secrets};
+use synod_diagnose::doctor::{
+    CheckState, DoctorFinding, certificates, cluster, disk, pbft, secrets,
+};
 use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 
 use crate::endpoint::EndpointArgs;
@@ -63,7 +65,9 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
                 if !args.endpoint.is_explicit() {
                     findings.extend(secrets::check_key_file(session.data_dir.path()));
                 }
-                findings.extend(secrets::check(&client).await);
+                let (secrets, certificates) =
+                    tokio::join!(secrets::check(&client), certificates::check(&client));
+                findings.extend(secrets.into_iter().chain(certificates));
                 findings
             }
         };

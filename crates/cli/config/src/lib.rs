@@ -1,5 +1,6 @@
-//! The commands for configurations and secrets.
+//! The commands for configurations, secrets and certificates.
 
+pub mod cert;
 pub mod config;
 pub mod release;
 mod rollout;

@@ -5,7 +5,7 @@ use clap::Command;
 /// The commands by heading. The headings match `docs/reference/cli.md`.
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Run apps", &["init", "check", "up", "down", "restart", "stop", "exec", "env"]),
-    ("Configure and release", &["config", "secret", "release", "rollback"]),
+    ("Configure and release", &["config", "secret", "cert", "release", "rollback"]),
     ("Inspect and debug", &["ps", "services", "logs", "top", "trace", "why", "console"]),
     ("Events and sagas", &["event", "subscription", "projection", "saga"]),
     ("Test", &["test", "rehearse", "lab"]),

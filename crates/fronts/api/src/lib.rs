@@ -7,6 +7,7 @@
 //! response field needs a serde default, and a new request field must be omitted while it is unused.
 
 mod apps;
+mod certificates;
 mod cluster;
 mod config;
 mod console;
@@ -27,6 +28,7 @@ pub use apps::{
     AffectedServices, AppliedManifest, ApplyBody, ApplyRequest, PendingWork, QuotaUsage,
     RestartBody, ServiceUrls,
 };
+pub use certificates::{CaCertificate, CertificateList, CertificateParams};
 pub use cluster::{
     ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer, MemberAddition, MemberList,
     MemberParams, MemberStatus, MemberUpdate, RevisionSkip, SlowWriteTiming, WITHOUT_QUORUM_HEADER,

@@ -6,6 +6,7 @@ use axum::Router;
 use synod_agent::{EnvironmentStore, SuppliedEnvironment, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_app::{AppApi, WAITS_MAX};
+use synod_certificates::Certificates;
 use synod_deploy::Deployer;
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_jobs::Jobs;
@@ -32,6 +33,7 @@ pub struct AdminDependencies {
     pub store: Arc<dyn Store>,
     pub jobs: Jobs,
     pub deployer: Deployer,
+    pub certificates: Certificates,
     pub subscriptions: Subscriptions,
     pub sagas: Sagas,
     pub registry: Registry,

@@ -18,6 +18,7 @@
 mod api;
 mod app_body;
 mod apps;
+mod certificates;
 mod cluster;
 mod config;
 mod front;

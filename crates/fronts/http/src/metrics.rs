@@ -23,6 +23,7 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     write_instances(&mut page, &usage);
     work::write(&mut page, &api, &usage).await;
     releases::write(&mut page, &api, &usage).await;
+    crate::certificates::write_metrics(&mut page, &api).await;
     write_store(&mut page, &api).await?;
     page.connections(&api.connections().snapshot());
     page.process();

@@ -69,6 +69,7 @@ fn document() -> OpenApiDocument {
 fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     let admin = [
         router::operations,
+        crate::certificates::operations,
         crate::secrets::operations,
         cluster::operations,
         revision::operations,

@@ -5,13 +5,14 @@ use synod_rest::{AccessPolicy, guarded, routes};
 
 use crate::api::AdminApi;
 use crate::{
-    apps, config, health, logs, metrics, pending, projections, quota, releases, rollback, secrets,
-    services, targets, traces, usage,
+    apps, certificates, config, health, logs, metrics, pending, projections, quota, releases,
+    rollback, secrets, services, targets, traces, usage,
 };
 
 /// Returns all routes, for requests that `policy` allows.
 pub(crate) fn router(api: &AdminApi, policy: AccessPolicy) -> Router {
     let routes = routes()
+        .merge(certificates::routes())
         .merge(secrets::routes())
         .with_state(api.clone())
         .merge(api.app_api().admin_routes())

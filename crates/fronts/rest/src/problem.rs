@@ -34,6 +34,8 @@ pub enum ProblemKind {
     AppBeingRemoved,
     BodyTooLarge,
     Busy,
+    CertificateNotFound,
+    CertificateNotRenewable,
     ConcurrentChange,
     ConfigConflict,
     ConfigNotFound,
@@ -117,6 +119,12 @@ impl ProblemKind {
                 (S::PAYLOAD_TOO_LARGE, "body-too-large", "The body is too large", None)
             }
             Self::Busy => (S::SERVICE_UNAVAILABLE, "busy", "The server is busy", None),
+            Self::CertificateNotFound => {
+                (S::NOT_FOUND, "certificate-not-found", "There is no such certificate", None)
+            }
+            Self::CertificateNotRenewable => {
+                (S::CONFLICT, "certificate-not-renewable", "The daemon cannot renew this", None)
+            }
             Self::ConcurrentChange => (
                 S::CONFLICT,
                 "changed-meanwhile",

@@ -10,6 +10,7 @@ use synod_agent::{
     Agent, AgentOptions, GatewayProgress, ProbeRegistry, UsageReader, report_lost_instances,
 };
 use synod_api::{DaemonInfo, RejectedObject};
+use synod_certificates::{AcmeSettings, Certificates};
 use synod_console::Console;
 use synod_controller::ControlKeyspace;
 use synod_datadir::{DataDir, pending_down};
@@ -81,6 +82,12 @@ impl DaemonComponents {
             let (telemetry, forwarder) = (telemetry.clone(), forwarder.clone());
             move |spans| record_requests(&telemetry, forwarder.as_ref(), spans)
         });
+        let keyspace = ControlKeyspace::new(Arc::clone(store));
+        let secrets = SecretStore::new(keyspace.clone(), data_dir.path());
+        let acme = AcmeSettings::default();
+        let certificates = Certificates::new(keyspace.clone(), secrets.clone(), acme);
+        let run = certificates.run(node, tasks.child());
+        tasks.spawn(TaskKind::long_running("certificates").graceful(), run);
         let metrics = ConnectionMetrics::default();
         let data_plane = DataPlaneHandle::start(
             data_dir,
@@ -111,8 +118,7 @@ impl DaemonComponents {
         let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
         tasks.spawn(TaskKind::long_running("jobs-loop").graceful(), run);
 
-        let keyspace = ControlKeyspace::new(Arc::clone(store));
-        let deployer = Deployer::new(keyspace.clone(), SecretStore::new(keyspace, data_dir.path()));
+        let deployer = Deployer::new(keyspace, secrets);
         let app_server = AppServer::listen(data_dir, data_plane.view())?;
         let view = data_plane.view();
         let mut agent_options = AgentOptions::new(
@@ -188,6 +194,7 @@ impl DaemonComponents {
             cluster: ClusterApi::new(Arc::clone(&store_handle.cluster), version),
             jobs: Jobs::new(Arc::clone(store)),
             deployer,
+            certificates,
             subscriptions,
             sagas,
             registry: Registry::new(Arc::clone(store)),

@@ -4,6 +4,7 @@
 //! that the daemon's release sends. The futures are boxed, so that each decoder is compiled once, in this crate.
 
 mod apps;
+mod certificates;
 mod cluster;
 mod config;
 mod daemon;

@@ -1,5 +1,6 @@
 //! Health checks of a cluster, a PBFT store or a data directory.
 
+pub mod certificates;
 pub mod cluster;
 pub mod disk;
 mod maintenance;

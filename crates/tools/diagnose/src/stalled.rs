@@ -2,6 +2,7 @@
 //!
 //! A failed request yields no finding: an etcd store has no events, and an older daemon lacks some routes.
 
+pub mod certificates;
 pub mod disk;
 mod quota;
 mod rebuilds;
@@ -22,9 +23,11 @@ pub async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> V
     if service.is_some() {
         return subscriptions.await;
     }
-    let (quota, subscriptions) = tokio::join!(quota::read(client, app), subscriptions);
+    let (quota, subscriptions, certificates) =
+        tokio::join!(quota::read(client, app), subscriptions, certificates::causes(client, app));
     let quota_finding = quota.and_then(|quota| quota::cause(app, quota));
-    let mut findings: Vec<_> = quota_finding.into_iter().chain(subscriptions).collect();
+    let mut findings: Vec<_> =
+        quota_finding.into_iter().chain(subscriptions).chain(certificates).collect();
     // Skip an app that has stored nothing: listing its sagas would create its keyspace.
     if quota.is_none_or(|quota| quota.used_bytes > 0) {
         findings.extend(sagas::stuck(client, app).await);

@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::Result;
 use synod_member::Backup;
 use synod_operation::{Failure, FailureKind};
-use synod_secrets::{BackupSecrets, ROOT_KEY_FILE, RootKeys};
+use synod_secrets::{BackupSecrets, ROOT_KEY_FILE, RootKeys, TLS_APP};
 
 const TRAILER_MAGIC: &[u8; 16] = b"synod-with-key-1";
 const FOOTER_LEN: usize = 8 + TRAILER_MAGIC.len();
@@ -80,12 +80,16 @@ pub(super) fn install(
         keys.add_to(data_dir)?;
     }
     let unreadable = secrets.unreadable(&RootKeys::load(data_dir)?);
+    let certificates = match unreadable.iter().any(|name| name.starts_with(TLS_APP)) {
+        true => " Those of `_tls` belong to certificates, which a daemon without the key replaces.",
+        false => "",
+    };
     Ok((!unreadable.is_empty()).then(|| {
         format!(
             "the root key of these secrets is missing here: {}\nEverything else is restored. If the \
              daemon lacks the key, run `synod secret key import FILE`, or set each secret again \
              with `synod secret set NAME --app APP`. `synod up` sets those whose value came from \
-             `env` or `file`.",
+             `env` or `file`.{certificates}",
             unreadable.join(", ")
         )
     }))

@@ -14,6 +14,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use synod_agent::{EnvironmentStore, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
+use synod_certificates::Certificates;
 use synod_controller::ControlKeyspace;
 use synod_deploy::Deployer;
 use synod_events::{AppKeyspaces, Subscriptions};
@@ -73,8 +74,10 @@ impl ApiFixture {
         let telemetry = Telemetry::open(&dir.path().join("telemetry"), Default::default());
         let telemetry = telemetry.expect("an empty directory");
         let control = ControlKeyspace::new(shared_store.clone());
+        let secrets = SecretStore::new(control.clone(), dir.path());
         let deps = AdminDependencies {
-            deployer: Deployer::new(control.clone(), SecretStore::new(control, dir.path())),
+            certificates: Certificates::new(control.clone(), secrets.clone(), Default::default()),
+            deployer: Deployer::new(control, secrets),
             store: shared_store.clone(),
             cluster: ClusterApi::new(Arc::new(member.cluster()), "1.2.3")
                 .with_client_keyspace(Arc::new(member.store()), SYNOD),

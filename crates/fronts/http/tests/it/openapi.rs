@@ -64,6 +64,7 @@ async fn operations_match_openapi() {
     let mut checker = ContractChecker::new(&mut contract).await;
     apps(&mut checker).await;
     secrets(&mut checker).await;
+    certificates(&mut checker).await;
     telemetry(&mut checker).await;
     configs(&mut checker).await;
     cluster(&mut checker).await;
@@ -136,6 +137,16 @@ async fn configs(checker: &mut ContractChecker<'_>) {
     for path in ["bank/config/rates?version=9", "bank/config/a%2Fb", "nothing/config"] {
         checker.call(&format!("GET /apps/{path}"), 404).await;
     }
+}
+
+async fn certificates(checker: &mut ContractChecker<'_>) {
+    let app = "app = 'site'\n[service.web]\nrun = 'web'\nports.http = 'auto'\n\
+               [route.web]\nhost = 'site.test'\ntls = 'local'\nto = 'web'";
+    checker.send("POST /apply", json!({ "app": app_json(app) }), 200).await;
+    checker.call("GET /certificates?app=site", 200).await;
+    checker.call("POST /certificates/site.test/renew", 202).await;
+    checker.call("POST /certificates/other.test/renew", 404).await;
+    checker.call("POST /development-ca", 200).await;
 }
 
 async fn secrets(checker: &mut ContractChecker<'_>) {

@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use rustls::ClientConfig;
 use serde_json::Value;
-use synod_http_client::OriginClient;
+use synod_http_client::send_to_url;
 use synod_task::BoxFuture;
 
 use super::settings::is_https_url;
@@ -46,8 +46,8 @@ impl AcmeTransport {
 
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
         let is_post = request.method() == http::Method::POST;
-        let client = OriginClient::new(request.uri().clone()).with_tls(self.tls.clone());
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, client.send(request, BODY_LEN_MAX));
+        let response = send_to_url(request, BODY_LEN_MAX, Some(self.tls.clone()));
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, response);
         let mut response =
             response.await.map_err(|_| "it timed out")?.map_err(|error| error.to_string())?;
         let header = response.headers_mut().remove(RETRY_AFTER);

@@ -11,7 +11,7 @@ use synod_secrets::{ROOT_KEY_FILE, RootKeyStatus, RootKeys};
 use super::DoctorFinding;
 
 /// Reads do not return without a quorum, which another check reports.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks that the key file of a data directory is intact and private, if there is one.
 #[must_use]
