@@ -25,12 +25,30 @@ pub(crate) struct Downstream {
     pub(crate) peer_header: HeaderValue,
     /// Whether the peer is a trusted proxy.
     pub(crate) is_trusted: bool,
+    /// Whether the listener faces the internet.
+    pub(crate) is_public: bool,
+    pub(crate) tls: Option<TlsSession>,
     /// Enforces request deadlines.
     pub(crate) timer: ReusableTimer,
     /// State shared with the connection's reader. `None` for HTTP/2.
     pub(crate) link: Option<Arc<ReaderLink>>,
     /// The task group for upgraded connections.
     pub(crate) tunnels: Tasks,
+}
+
+impl Downstream {
+    pub(crate) fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+}
+
+/// The outcome of a TLS handshake.
+pub(crate) struct TlsSession {
+    /// The name that chose the certificate: the client's SNI, or else the address it connected to.
+    pub(crate) server_name: String,
+    /// The client's DER chain, leaf first. The client has the leaf's key, but the chain is not
+    /// verified.
+    pub(crate) client_certs: Vec<Vec<u8>>,
 }
 
 /// The state that a listener passes to each accepted connection.

@@ -43,6 +43,7 @@ mod plane;
 mod pool;
 mod proxy;
 mod proxy_state;
+mod public;
 mod rate_limit;
 mod request_body;
 mod request_state;

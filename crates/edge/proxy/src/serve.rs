@@ -63,6 +63,8 @@ pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
         counters: context.counters,
         peer,
         peer_header,
+        is_public: false,
+        tls: None,
         timer: ReusableTimer::default(),
         link: None,
         tunnels: context.tasks.clone(),

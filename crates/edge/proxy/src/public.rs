@@ -1,0 +1,5 @@
+//! Listeners that face the internet.
+
+mod intercept;
+
+pub(crate) use intercept::intercept;
