@@ -38,6 +38,11 @@ debian_prometheus() {
         dpkg -x ./*.deb .
 }
 
+debian_pebble() {
+    { apt-get download pebble || { apt-get update && apt-get download pebble; }; } &&
+        dpkg -x ./*.deb .
+}
+
 # The package's only program is relocatable.
 debian_nginx() {
     { apt-get download nginx || { apt-get update && apt-get download nginx; }; } &&
@@ -74,7 +79,7 @@ fetch python-aetcd-tests tests aetcd==1.0.0
 fetch rust-etcd-client rust_client
 
 if ! command -v apt-get >/dev/null; then
-    echo "Debian's etcdctl 3.4, Prometheus, nginx, Patroni, PostgreSQL, Redis and Chromium are left out: there is no apt-get" >&2
+    echo "Debian's etcdctl 3.4, Prometheus, nginx, Pebble, Patroni, PostgreSQL, Redis and Chromium are left out: there is no apt-get" >&2
 else
     if ! command -v patroni >/dev/null || ! command -v redis-server >/dev/null ||
         ! compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null; then
@@ -98,6 +103,7 @@ else
     fetch debian-etcdctl debian_etcdctl
     fetch debian-prometheus debian_prometheus
     fetch debian-nginx debian_nginx
+    fetch debian-pebble debian_pebble
 fi
 
 if hash mvn javac 2>/dev/null; then

@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from functools import partial
 from pathlib import Path
 
+import acme
 import cloudevents_sdk
 import differential
 import failures
@@ -62,6 +63,8 @@ def suites(synod, clients):
     yield "web-restarts", [node, flask, express], run
     jar = clients / "spring/target/orders.jar"
     yield "spring", [shutil.which("java") or "java", jar], partial(spring_config.run, synod, jar)
+    pebble = clients / "debian-pebble/usr/bin"
+    yield "acme", [pebble, shutil.which("openssl") or "openssl"], partial(acme.run, synod, pebble)
     package = clients / "python-cloudevents"
     yield "cloudevents", [package], partial(cloudevents_sdk.run, synod, package)
     python, package = clients / "python-opentelemetry", clients / "node-opentelemetry"
