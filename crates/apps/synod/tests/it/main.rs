@@ -6,6 +6,7 @@ mod backup;
 mod blocked_subscriptions;
 mod builds;
 mod caller_env;
+mod certificates;
 mod cluster;
 mod completion;
 mod concurrent_commands;
