@@ -19,6 +19,7 @@
 //! request only).
 
 mod abandoned;
+mod balancer;
 mod coalesce;
 mod counters;
 mod credentials;
@@ -39,6 +40,7 @@ mod inspected_stream;
 mod interim;
 mod link;
 mod options;
+mod outbound;
 mod plane;
 mod pool;
 mod proxy;
@@ -50,6 +52,7 @@ mod request_state;
 mod response_body;
 mod reusable_timer;
 mod rewind;
+mod route_match;
 mod sanitize;
 mod serve;
 mod snapshot;

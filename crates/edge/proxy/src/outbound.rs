@@ -1,0 +1,299 @@
+//! Sends a request to an endpoint, and retries or holds it when that is safe.
+
+use http::header::{self, HeaderValue};
+use http::request::Parts;
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, Method, Request, Response, Uri, Version};
+use http_body::Body;
+use hyper::body::Incoming;
+use synod_routing::{BadRequestError, ErrorCause, UpstreamProtocol};
+use tokio::time::Instant;
+
+use crate::balancer::PickedEndpoint;
+use crate::downstream::Downstream;
+use crate::expect_continue::forward_interim_responses;
+use crate::hold::{AttemptError, HoldWaiter, RetryWindow, take_hold_timeout};
+use crate::pool::{CheckoutError, ConnectionLease, ReusePolicy};
+use crate::request_body::{BodyReplay, RequestBody};
+use crate::request_state::RequestState;
+use crate::route_match::RouteMatch;
+use crate::sanitize::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
+
+/// An upstream request, retained so that it can be retried when that is safe.
+pub(crate) struct OutboundRequest<'a> {
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    host: HeaderValue,
+    pub(crate) state: &'a mut RequestState,
+    is_upgrade: bool,
+    /// Whether a retry is safe even if an endpoint has received the request.
+    is_retryable: bool,
+    /// The body sent so far, in case the endpoint reports the request as unprocessed.
+    replay: Option<BodyReplay>,
+    reuse: ReusePolicy,
+    /// The failure of an attempt that was retried although an instance may have received it.
+    pub(crate) interrupted: Option<Box<ErrorCause>>,
+}
+
+impl<'a> OutboundRequest<'a> {
+    pub(crate) fn new(
+        parts: Parts,
+        host: HeaderValue,
+        state: &'a mut RequestState,
+        downstream: &Downstream,
+        is_upgrade: bool,
+    ) -> Self {
+        let mut headers = parts.headers;
+        // Any remaining forwarding headers come from a trusted proxy. Added `X-Forwarded-*` headers
+        // would contradict its `Forwarded`.
+        if !headers.contains_key(header::FORWARDED) {
+            headers.entry(X_FORWARDED_FOR).or_insert_with(|| downstream.peer_header.clone());
+            let http = HeaderValue::from_static("http");
+            headers.entry(X_FORWARDED_PROTO).or_insert(http);
+            headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
+        }
+        // Retry only safe methods (RFC 9110 §9.2.1): a repeated DELETE would return 404.
+        let is_retryable = state.progress.is_empty() && !is_upgrade && parts.method.is_safe();
+        let reuse = if is_retryable { ReusePolicy::Any } else { ReusePolicy::Probed };
+        let Parts { method, uri, .. } = parts;
+        Self {
+            method,
+            uri,
+            headers,
+            host,
+            state,
+            is_upgrade,
+            is_retryable,
+            replay: None,
+            reuse,
+            interrupted: None,
+        }
+    }
+
+    /// Sends the request to an endpoint of the cluster and waits for the response head.
+    ///
+    /// If no endpoint has received the request and one may soon be available, holds the request and
+    /// routes it again.
+    pub(crate) async fn exchange(
+        &mut self,
+        route: &mut RouteMatch,
+        downstream: &Downstream,
+    ) -> Result<(Response<Incoming>, ConnectionLease), ErrorCause> {
+        let mut waiter = downstream.proxy.hold_queue.waiter(&downstream.tunnels);
+        if let Some(max) = take_hold_timeout(&mut self.headers) {
+            waiter.limit_timeout(max);
+        }
+        loop {
+            let AttemptError { cause, retry } =
+                match self.try_endpoints(route, downstream, &mut waiter).await {
+                    Ok(result) => return Ok(result),
+                    Err(attempt_error) => attempt_error,
+                };
+            self.state.hold_cause = Some(cause.clone());
+            let since = Instant::now();
+            // Boxed to keep this future small, since few requests are held.
+            let should_retry =
+                Box::pin(waiter.wait_for_retry(route.snapshot.generation, retry)).await;
+            self.state.hold_cause = None;
+            self.state.attempts.hold_time += since.elapsed();
+            if !should_retry {
+                return Err(cause);
+            }
+            self.state.attempts.endpoint = None;
+            *route = RouteMatch::find(downstream, &self.uri, &self.host)?;
+        }
+    }
+
+    /// Tries endpoints in turn, skipping those that fail to connect.
+    ///
+    /// If a reused connection closes, a request that is unprocessed or retryable is sent once more,
+    /// on a new connection to the next endpoint.
+    async fn try_endpoints(
+        &mut self,
+        route: &RouteMatch,
+        downstream: &Downstream,
+        waiter: &mut HoldWaiter<'_>,
+    ) -> Result<(Response<Incoming>, ConnectionLease), AttemptError> {
+        let mut endpoints_left = route.endpoints_max();
+        loop {
+            let endpoint = route.pick()?;
+            self.state.attempts.endpoint = Some(endpoint.index);
+            waiter.wait_for_turn().await;
+            let attempt_error = match endpoint.pool.lease(self.reuse).await {
+                Ok(mut lease) => {
+                    waiter.release_permit();
+                    let may_retry = lease.is_reused() && self.reuse != ReusePolicy::New;
+                    match self.send(&endpoint, &mut lease, may_retry).await {
+                        Ok(response) => return Ok((response, lease)),
+                        Err(attempt_error) if attempt_error.retry == RetryWindow::None => {
+                            return Err(attempt_error);
+                        }
+                        Err(attempt_error) => {
+                            downstream.counters.record_retry();
+                            self.state.attempts.retries += 1;
+                            // Move on to the next endpoint: if this one is exiting, a new
+                            // connection would fail too.
+                            self.reuse = ReusePolicy::New;
+                            if may_retry {
+                                continue;
+                            }
+                            attempt_error
+                        }
+                    }
+                }
+                Err(CheckoutError::Overloaded) => endpoint.overloaded(),
+                Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
+            };
+            tracing::debug!(cause = %attempt_error.cause, "skipping endpoint");
+            endpoints_left = endpoints_left.saturating_sub(1);
+            if endpoints_left == 0 || endpoint.pool.in_flight().is_closed() {
+                return Err(attempt_error);
+            }
+        }
+    }
+
+    /// Sends the request on the leased connection. A failure is final if the endpoint may have
+    /// received a request that is not retryable.
+    async fn send(
+        &mut self,
+        endpoint: &PickedEndpoint<'_>,
+        lease: &mut ConnectionLease,
+        may_retry: bool,
+    ) -> Result<Response<Incoming>, AttemptError> {
+        let is_retryable = may_retry && self.is_retryable;
+        let may_be_unprocessed = endpoint.pool.protocol() == UpstreamProtocol::Http2;
+        let request = self.build_request(endpoint, is_retryable || may_be_unprocessed)?;
+        let mut error = match lease.send(request).await {
+            Ok(response) => {
+                if response.status().is_server_error() {
+                    // Triggers the instance's health checks, which run only rarely while they pass.
+                    endpoint.report_failure();
+                }
+                return Ok(response);
+            }
+            Err(error) => error,
+        };
+        let cause = upstream_failure(endpoint, error.error());
+        match error.take_message() {
+            // No part of the request was sent.
+            Some(request) => self.restore(request),
+            None if is_unprocessed(error.error()) && self.rewind() => {}
+            None if is_retryable && is_connection_closed(error.error()) => {
+                self.interrupted = Some(Box::new(cause.clone()));
+            }
+            None => {
+                if is_connection_closed(error.error()) {
+                    endpoint.report_failure();
+                }
+                return Err(cause.into());
+            }
+        }
+        lease.retire();
+        if !may_retry {
+            endpoint.report_failure();
+        }
+        Err(AttemptError { cause, retry: endpoint.pool.retry_window() })
+    }
+
+    /// Builds the upstream request. With `keep_copy`, retains the headers and body for a retry.
+    fn build_request(
+        &mut self,
+        endpoint: &PickedEndpoint<'_>,
+        keep_copy: bool,
+    ) -> Result<Request<RequestBody>, ErrorCause> {
+        let mut body = self.state.body.take().unwrap_or_else(RequestBody::empty);
+        if keep_copy {
+            self.replay = body.enable_replay().or(self.replay.take());
+        }
+        // An HTTP/2 client may announce both a length and trailers. HTTP/1.1 has trailers only after chunks.
+        let has_trailers = self.headers.contains_key(header::TRAILER)
+            && !self.state.is_http1
+            && !body.is_end_stream();
+        let is_chunked = is_unsized(&body) || has_trailers;
+        let mut request = Request::new(body);
+        forward_interim_responses(&mut request, self.state);
+        *request.method_mut() = self.method.clone();
+        let headers =
+            if keep_copy { self.headers.clone() } else { std::mem::take(&mut self.headers) };
+        *request.headers_mut() = headers;
+        if endpoint.pool.protocol() == UpstreamProtocol::Http2 {
+            request.headers_mut().remove(header::HOST);
+            *request.uri_mut() = self.absolute_uri()?;
+            *request.version_mut() = Version::HTTP_2;
+            return Ok(request);
+        }
+        *request.uri_mut() = self.uri.clone();
+        let headers = request.headers_mut();
+        if !headers.contains_key(header::HOST) {
+            headers.insert(header::HOST, self.host.clone());
+        }
+        if is_chunked {
+            headers.remove(header::CONTENT_LENGTH);
+            // Without this header, hyper drops the body of a GET.
+            headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        if headers.contains_key(header::TE) {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
+        }
+        if self.is_upgrade {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+            headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+        }
+        Ok(request)
+    }
+
+    /// Restores the headers and body from a request that was never sent.
+    fn restore(&mut self, request: Request<RequestBody>) {
+        let (parts, mut body) = request.into_parts();
+        body.set_trailer_slot(None);
+        self.headers = parts.headers;
+        self.state.body = Some(body);
+    }
+
+    /// Rewinds the body of a sent request. Returns `false` if the body was too large to buffer.
+    fn rewind(&mut self) -> bool {
+        if let Some(replay) = &self.replay {
+            self.state.body = replay.restart();
+        }
+        self.state.progress.is_empty() || self.state.body.is_some()
+    }
+
+    fn absolute_uri(&self) -> Result<Uri, ErrorCause> {
+        let mut parts = self.uri.clone().into_parts();
+        parts.scheme = Some(Scheme::HTTP);
+        let authority = Authority::try_from(self.host.as_bytes());
+        parts.authority = Some(authority.map_err(|_| BadRequestError::HostInvalid)?);
+        Uri::from_parts(parts).map_err(|_| BadRequestError::TargetInvalid.into())
+    }
+}
+
+fn upstream_failure(endpoint: &PickedEndpoint<'_>, error: &hyper::Error) -> ErrorCause {
+    let mut reason = error.to_string();
+    if let Some(source) = std::error::Error::source(error) {
+        reason = format!("{reason}: {source}");
+    }
+    let (service, instance) = (endpoint.cluster.service.clone(), endpoint.instance.to_owned());
+    ErrorCause::UpstreamFailed { service, instance, reason }
+}
+
+/// Returns whether the endpoint reported the request as unprocessed, by GOAWAY or `REFUSED_STREAM`.
+/// Any such request is safe to retry (RFC 9113 §8.7).
+fn is_unprocessed(error: &hyper::Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
+    source.is_some_and(|error: &h2::Error| {
+        error.is_remote()
+            && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
+    })
+}
+
+/// Returns whether the connection closed, as opposed to the response being malformed.
+fn is_connection_closed(error: &hyper::Error) -> bool {
+    let source = std::error::Error::source(error);
+    let is_io = source.is_some_and(<dyn std::error::Error>::is::<std::io::Error>);
+    error.is_canceled() || error.is_closed() || error.is_incomplete_message() || is_io
+}
+
+pub(crate) fn is_unsized(body: &impl Body) -> bool {
+    !body.is_end_stream() && body.size_hint().exact().is_none()
+}
