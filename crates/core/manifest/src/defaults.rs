@@ -3,7 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use synod_spec::{Health, Kind, Probe, ProbeAction, ProbeRole, Restart, Stop};
+use synod_spec::{
+    Breaker, Cors, Health, Kind, Probe, ProbeAction, ProbeRole, Restart, Retry, Stop,
+};
 
 use crate::outline::OutlineService;
 
@@ -24,6 +26,16 @@ pub(crate) const INSTANCES_RANGE: RangeInclusive<u32> = 1..=1000;
 pub(crate) const BUILD_TIMEOUT: Duration = seconds(600);
 pub(crate) const BUILD_TIMEOUT_RANGE: RangeInclusive<Duration> = seconds(1)..=DAY;
 
+pub(crate) const API_KEY_HEADER: &str = "x-api-key";
+pub(crate) const BREAKER: Breaker =
+    Breaker { failures: 5, eject: seconds(10), max_ejected_percent: 50 };
+pub(crate) const CALL_BACKOFF_RANGE: RangeInclusive<Duration> = Duration::ZERO..=seconds(60);
+pub(crate) const CORS_MAX_AGE_RANGE: RangeInclusive<Duration> = Duration::ZERO..=DAY;
+pub(crate) const FORWARD_AUTH_TIMEOUT: Duration = seconds(5);
+pub(crate) const RATE_PERIOD_RANGE: RangeInclusive<Duration> = seconds(1)..=DAY;
+pub(crate) const RATE_RANGE: RangeInclusive<u32> = 1..=1_000_000_000;
+pub(crate) const REDIRECT_STATUS: u16 = 302;
+pub(crate) const RESPONSE_TYPE: &str = "text/plain; charset=utf-8";
 pub(crate) const ROUTE_PATH: &str = "/";
 pub(crate) const ROUTE_TIMEOUT_RANGE: RangeInclusive<Duration> = ms(1)..=DAY;
 pub(crate) const ROUTE_WEIGHT: u32 = 1;
@@ -100,4 +112,26 @@ pub(crate) const STOP_GRACE_RANGE: RangeInclusive<Duration> = ms(0)..=HOUR;
 
 pub(crate) fn stop() -> Stop {
     Stop { signal: "TERM".to_owned(), grace: seconds(10) }
+}
+
+pub(crate) fn cors() -> Cors {
+    Cors {
+        origins: Vec::new(),
+        methods: ["GET", "HEAD", "POST"].map(String::from).into(),
+        headers: ["authorization", "content-type"].map(String::from).into(),
+        expose: Vec::new(),
+        credentials: false,
+        max_age: seconds(600),
+    }
+}
+
+pub(crate) fn retry() -> Retry {
+    Retry {
+        attempts: 3,
+        on: vec![502, 503, 504],
+        methods: ["GET", "HEAD", "OPTIONS"].map(String::from).into(),
+        timeout: None,
+        backoff: ms(25),
+        budget_percent: 20,
+    }
 }

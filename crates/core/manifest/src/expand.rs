@@ -1,17 +1,20 @@
 //! Renders an app as a manifest with explicit defaults.
 
+mod route;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use synod_spec::{
     App, ConfigSource, ConfigSpec, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe,
-    ProbeAction, ProbeRole, Protocol, Retention, Route, SagaAction, SagaSpec, SagaStep, Schedule,
+    ProbeAction, ProbeRole, Protocol, Retention, SagaAction, SagaSpec, SagaStep, Schedule,
     SecretSource, Service, StartAt, Subscription, Template,
 };
 use synod_text::{format_duration, format_size};
 use synod_toml::is_bare_key;
 
 use crate::data::map_path;
+use route::KeyWriter;
 
 /// Renders the app as TOML with every default written out.
 ///
@@ -32,9 +35,7 @@ pub fn expand(app: &App) -> String {
     for service in app.services.values() {
         let _ = write_service(&mut out, service, base);
     }
-    for route in app.routes.values() {
-        let _ = write_route(&mut out, route);
-    }
+    KeyWriter(&mut out).routes(&app.routes);
     for subscription in app.subscriptions.values() {
         let _ = write_subscription(&mut out, subscription);
     }
@@ -153,6 +154,7 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
     writeln!(out, "stop = {{ signal = {signal}, grace = \"{grace}\" }}")?;
     let order = if service.stops_first() { "stop-first" } else { "start-first" };
     writeln!(out, "update = {{ order = \"{order}\" }}")?;
+    KeyWriter(out).resilience(&service.resilience);
 
     if service.kind == Kind::Service {
         let health = &service.health;
@@ -168,18 +170,6 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         }
     }
     Ok(())
-}
-
-fn write_route(out: &mut String, route: &Route) -> std::fmt::Result {
-    writeln!(out, "\n[route.{}]", format_key(&route.name))?;
-    writeln!(out, "host = {}", quote_literal(&route.host))?;
-    writeln!(out, "path = {}", quote_literal(&route.path))?;
-    let targets = route.to.iter().map(|target| {
-        let endpoint = format!("{}:{}", target.service, target.port);
-        format!("{{ service = {}, weight = {} }}", quote_literal(&endpoint), target.weight)
-    });
-    writeln!(out, "to = {}", array(targets))?;
-    writeln!(out, "timeout = \"{}\"", format_duration(route.timeout))
 }
 
 fn write_subscription(out: &mut String, subscription: &Subscription) -> std::fmt::Result {

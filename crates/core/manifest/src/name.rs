@@ -1,5 +1,7 @@
 //! Validates the names of apps, services, ports, routes, variables and hosts.
 
+use std::net::Ipv6Addr;
+
 use synod_toml::{TomlEntry, TomlNode};
 
 use crate::reader::ManifestReader;
@@ -59,6 +61,17 @@ pub(crate) fn is_env_name(name: &str) -> bool {
 pub(crate) fn is_host(host: &str) -> bool {
     let name = host.strip_prefix("*.").unwrap_or(host);
     host.len() <= HOST_LEN_MAX && name.split('.').all(is_host_label)
+}
+
+/// Returns the host of a valid `HOST` or `HOST:PORT`, without the brackets of an IPv6 address.
+pub(crate) fn authority_host(authority: &str) -> Option<&str> {
+    let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok();
+    let with_port = authority.rsplit_once(':').filter(|(_, port)| is_port(port));
+    let host = with_port.map_or(authority, |(host, _)| host);
+    match host.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']').filter(|address| address.parse::<Ipv6Addr>().is_ok()),
+        None => is_host(&host.to_ascii_lowercase()).then_some(host),
+    }
 }
 
 fn is_host_label(label: &str) -> bool {

@@ -19,6 +19,8 @@ pub(crate) struct ManifestOutline<'a> {
     pub(crate) sagas: BTreeSet<&'a str>,
     pub(crate) configs: BTreeSet<&'a str>,
     pub(crate) secrets: BTreeMap<String, SecretSource>,
+    /// The tables of the shared policies.
+    pub(crate) policies: BTreeMap<&'a str, TomlNode>,
 }
 
 /// The parts of a service that references can use.
@@ -32,7 +34,7 @@ pub(crate) struct OutlineService<'a> {
 }
 
 impl<'a> ManifestOutline<'a> {
-    /// Reads the names, kinds and ports. The caller adds configurations and secrets.
+    /// Reads the names, kinds and ports. The caller adds configurations, secrets and policies.
     pub(crate) fn read(
         reader: &ManifestReader<'_>,
         services: &'a [TomlEntry],
@@ -52,6 +54,39 @@ impl<'a> ManifestOutline<'a> {
             sagas: sagas.iter().map(|entry| entry.key.as_str()).collect(),
             ..Self::default()
         }
+    }
+
+    /// Reads `"secret.NAME"`, and returns the name.
+    pub(crate) fn read_secret(
+        &self,
+        reader: &ManifestReader<'_>,
+        node: &TomlNode,
+    ) -> Option<String> {
+        let is_reference = node.as_str().is_some_and(|text| text.starts_with("${secret."));
+        let text = if is_reference { String::new() } else { reader.string(node)? };
+        let Some(name) = text.strip_prefix("secret.") else {
+            let help = "declare [secret.NAME], and write \"secret.NAME\" here";
+            reader.report_help(node, "must name a secret", help);
+            return None;
+        };
+        check_declared("secret", name, self.secrets.keys().map(String::as_str))
+            .map_err(|(message, help)| reader.report_help(node, message, help))
+            .ok()?;
+        Some(name.to_owned())
+    }
+
+    /// Reads the name of a secret that holds a certificate or its key.
+    pub(crate) fn read_pem_secret(
+        &self,
+        reader: &ManifestReader<'_>,
+        node: &TomlNode,
+    ) -> Option<String> {
+        let name = self.read_secret(reader, node)?;
+        if let Some(SecretSource::Generate { .. }) = self.secrets.get(&name) {
+            let help = format!("write file = \"PATH\" in [secret.{name}]");
+            reader.report_help(node, "needs PEM text, but the secret is random", help);
+        }
+        Some(name)
     }
 
     /// Returns the error message and hint for an unknown service.
@@ -81,6 +116,19 @@ impl OutlineService<'_> {
         let mut ports = self.ports.iter().map(|declared| &declared.port);
         ports.find(|port| protocols.contains(&port.protocol))
     }
+}
+
+/// Fails with a message and a hint if `name` is not among `declared`.
+pub(crate) fn check_declared<'n>(
+    noun: &str,
+    name: &str,
+    declared: impl Iterator<Item = &'n str> + Clone,
+) -> Result<(), (String, String)> {
+    if declared.clone().any(|other| other == name) {
+        return Ok(());
+    }
+    let message = format!("there is no {noun} {name:?}{}", did_you_mean(name, declared.clone()));
+    Err((message, labeled_list(&format!("the {noun}s are"), declared)))
 }
 
 fn read_kind(reader: &ManifestReader<'_>, node: &TomlNode) -> Kind {

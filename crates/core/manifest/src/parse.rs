@@ -14,14 +14,15 @@ use crate::data::check_data_dirs_disjoint;
 use crate::name::read_app_name;
 use crate::need::check_cycles;
 use crate::outline::{ManifestOutline, check_fixed_ports};
+use crate::policy::{check_shared_policy, remove_replaced_jwt_keys};
 use crate::reader::{ManifestReader, PROBLEMS_MAX, labeled_list, sort_and_dedup};
 use crate::reference::ServiceScope;
 use crate::retention::read_retention;
-use crate::route::{check_conflicts, read_route};
+use crate::route::{ACTION_KEYS, check_conflicts, read_route};
 use crate::saga::{check_nested, read_saga};
 use crate::schedule::read_schedule;
 use crate::secret::{SECRET_SOURCES, read_secret};
-use crate::section::{ManifestSection, SectionKeys, open_map};
+use crate::section::{ManifestSection, SectionKeys, open_map, remove_alternatives};
 use crate::service::read_service;
 use crate::subscription::read_subscription;
 use crate::syntax::SyntaxError;
@@ -32,6 +33,7 @@ pub(crate) const APP_KEYS: SectionKeys = SectionKeys {
         "app",
         "config",
         "events",
+        "policy",
         "profile",
         "route",
         "saga",
@@ -47,6 +49,7 @@ pub(crate) const PROFILE_KEYS: SectionKeys = SectionKeys {
     supported: &[
         "config",
         "events",
+        "policy",
         "route",
         "saga",
         "schedule",
@@ -185,6 +188,7 @@ fn with_profile(root: &TomlNode, name: Option<&str>) -> TomlNode {
             entries.retain(|entry| PROFILE_KEYS.supported.contains(&entry.key.as_str()));
         }
         remove_replaced_sources(&mut merged, &profile);
+        remove_replaced_route_keys(&mut merged, &profile);
         merged.merge(&profile);
     }
     merged
@@ -206,6 +210,20 @@ fn remove_replaced_sources(root: &mut TomlNode, profile: &TomlNode) {
                 // `from` excludes every other key.
                 let is_compatible = |key: &str| source != "from" && !sources.contains(&key);
                 fields.retain(|field| field.key == source || is_compatible(&field.key));
+            }
+        }
+    }
+}
+
+/// Removes each action and each source of JWT keys for which `profile` sets another kind.
+fn remove_replaced_route_keys(root: &mut TomlNode, profile: &TomlNode) {
+    for table in
+        entries_mut(root).iter_mut().filter(|table| matches!(&*table.key, "policy" | "route"))
+    {
+        for entry in entries_mut(&mut table.node) {
+            if let Some(overlay) = profile.get(&table.key).and_then(|table| table.get(&entry.key)) {
+                remove_alternatives(&mut entry.node, overlay, &[], &ACTION_KEYS);
+                remove_replaced_jwt_keys(&mut entry.node, overlay);
             }
         }
     }
@@ -279,6 +297,9 @@ fn read_top_level_tables(
         // Declare an invalid secret anyway, so that its uses cause no further errors.
         let source = read_secret(reader, entry, base).unwrap_or(SecretSource::Command);
         outline.secrets.insert(entry.key.clone(), source);
+    }
+    for entry in entries("policy") {
+        outline.policies.insert(&entry.key, check_shared_policy(reader, entry));
     }
     let mut edges = Vec::new();
     let mut services = BTreeMap::new();

@@ -27,6 +27,11 @@ pub(crate) fn read_route_path(path: &str) -> Result<String, &'static str> {
     Ok(path.to_owned())
 }
 
+/// Like [`read_route_path`], but keeps a trailing slash.
+pub(crate) fn read_exact_path(path: &str) -> Result<String, &'static str> {
+    read_route_path(path).map(|_| path.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use synod_spec::resolve_path;
 use synod_text::{did_you_mean, format_duration, parse_duration};
-use synod_toml::{NodeValue, SourceFile, TomlNode, TomlProblem};
+use synod_toml::{NodeValue, SourceFile, TomlEntry, TomlNode, TomlProblem};
 
 use crate::interpolation::{TextPiece, split_references};
 
@@ -55,6 +55,15 @@ impl<'a> ManifestReader<'a> {
 
     pub(crate) fn has_problems(&self) -> bool {
         !self.problems.borrow().is_empty()
+    }
+
+    pub(crate) fn problem_count(&self) -> usize {
+        self.problems.borrow().len()
+    }
+
+    /// Records a problem with the key of `entry`.
+    pub(crate) fn report_key(&self, entry: &TomlEntry, message: impl Into<String>) {
+        self.report_at(&entry.key_span, &entry.node.path, message, None);
     }
 
     /// Records a problem with `node`.
@@ -109,6 +118,15 @@ impl<'a> ManifestReader<'a> {
             }
         }
         Some(substituted)
+    }
+
+    /// Reads a string, and converts it with `parse`, which fails with a message.
+    pub(crate) fn parsed<T>(
+        &self,
+        node: &TomlNode,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Option<T> {
+        parse(&self.string(node)?).map_err(|message| self.report(node, message)).ok()
     }
 
     /// Reads a path, and resolves it against `base`.
@@ -203,6 +221,12 @@ impl<'a> ManifestReader<'a> {
         value
     }
 
+    /// Reads a port or a status within `range`.
+    pub(crate) fn short_integer(&self, node: &TomlNode, range: RangeInclusive<u16>) -> Option<u16> {
+        let (min, max) = range.into_inner();
+        self.integer(node, min.into()..=max.into())?.try_into().ok()
+    }
+
     /// Reads a duration string within `range`.
     pub(crate) fn duration(
         &self,
@@ -245,6 +269,11 @@ const DURATION_HELP: &str = r#"a number with its unit, such as "250ms", "5s", "1
 const RUNTIME_REFERENCE_HELP: &str =
     "runtime references are allowed only in run and env; write $${ for a literal ${";
 pub(crate) const ESCAPE_HELP: &str = "write $${ for a literal ${";
+
+/// Returns the items of a list, or else the node itself.
+pub(crate) fn one_or_many(node: &TomlNode) -> &[TomlNode] {
+    node.as_array().unwrap_or(std::slice::from_ref(node))
+}
 
 /// Formats `label: a, b` or `label: none`.
 pub(crate) fn labeled_list<T: AsRef<str>>(

@@ -6,8 +6,8 @@ use synod_toml::TomlNode;
 
 use crate::interpolation::TextPiece;
 use crate::name::is_env_name;
-use crate::outline::{ManifestOutline, OutlineService};
-use crate::reader::{ESCAPE_HELP, ManifestReader, labeled_list};
+use crate::outline::{ManifestOutline, OutlineService, check_declared};
+use crate::reader::{ESCAPE_HELP, ManifestReader};
 
 /// The context in which a service's references are resolved.
 #[derive(Clone, Copy)]
@@ -139,18 +139,6 @@ impl ServiceScope<'_> {
         check_declared("route", route, self.outline.routes.iter().copied())?;
         Ok(route.to_owned())
     }
-}
-
-fn check_declared<'n>(
-    noun: &str,
-    name: &str,
-    declared: impl Iterator<Item = &'n str> + Clone,
-) -> Result<(), (String, String)> {
-    if declared.clone().any(|other| other == name) {
-        return Ok(());
-    }
-    let message = format!("there is no {noun} {name:?}{}", did_you_mean(name, declared.clone()));
-    Err((message, labeled_list(&format!("the {noun}s are"), declared)))
 }
 
 /// Parses `NAME` or `NAME:-default`, as in a shell.

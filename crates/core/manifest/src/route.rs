@@ -1,28 +1,61 @@
 //! Reads `[route.<name>]`.
 
+mod action;
+mod checks;
+mod targets;
+
 use std::collections::BTreeMap;
 
-use synod_spec::{Kind, Protocol, Route, RouteTarget};
-use synod_toml::{NodeValue, TomlEntry, TomlNode};
+use synod_spec::{ROUTE_TIMEOUT, Route, RouteConditions, RouteTls, StickyKey};
+use synod_toml::{TomlEntry, TomlNode};
 
 use crate::defaults;
+use crate::http_syntax::{is_token, parse_method, parse_readable_header, read_headers};
 use crate::name::{check_name, is_host};
-use crate::outline::{ManifestOutline, OutlineService};
-use crate::path::read_route_path;
+use crate::outline::ManifestOutline;
+use crate::path::{read_exact_path, read_route_path};
+use crate::policy::{merge_policies, read_policies};
 use crate::reader::ManifestReader;
-use crate::section::{ManifestSection, SectionKeys};
+use crate::section::{ManifestSection, SectionKeys, open_map};
+pub(crate) use action::ACTION_KEYS;
+pub(crate) use checks::check_conflicts;
+use targets::{RELAYABLE, ROUTABLE, read_targets};
 
-pub(crate) const ROUTE_KEYS: SectionKeys = SectionKeys {
-    supported: &["host", "path", "timeout", "to"],
-    planned: &["auth", "methods", "rate", "strip", "tls"],
-};
-pub(crate) const TARGET_KEYS: SectionKeys =
-    SectionKeys { supported: &["service", "weight"], planned: &[] };
-
-/// The protocols that a route can forward to.
-const ROUTABLE: [Protocol; 2] = [Protocol::Grpc, Protocol::Http];
-/// Keeps the sum of the weights well below `u32::MAX`.
-const TARGETS_MAX: usize = 100;
+const ROUTE_KEYS: SectionKeys = SectionKeys::new(&[
+    "aggregate",
+    "allow",
+    "auth",
+    "balance",
+    "breaker",
+    "compress",
+    "concurrency",
+    "cors",
+    "deadline",
+    "deny",
+    "exact",
+    "headers",
+    "host",
+    "max_body",
+    "methods",
+    "path",
+    "policy",
+    "query",
+    "rate",
+    "redirect",
+    "request_headers",
+    "respond",
+    "response_headers",
+    "retry",
+    "rewrite",
+    "sticky",
+    "strip",
+    "tcp",
+    "timeout",
+    "tls",
+    "to",
+]);
+const TLS_KEYS: SectionKeys = SectionKeys::new(&["cert", "key"]);
+const TLS_HELP: &str = r#"write "auto", "local" or { cert = "secret.NAME", key = "secret.NAME" }"#;
 
 /// Reads a route. `app` is the app's name, if that is valid.
 pub(crate) fn read_route(
@@ -31,28 +64,43 @@ pub(crate) fn read_route(
     entry: &TomlEntry,
     app: Option<&str>,
 ) -> Option<Route> {
+    let problem_count = reader.problem_count();
     let name_is_valid = check_name(reader, entry, "route");
-    let section = ManifestSection::open(reader, &entry.node, &ROUTE_KEYS)?;
+    let (merged, shared) = merge_policies(reader, outline, &entry.node).unzip();
+    let node = merged.as_ref().unwrap_or(&entry.node);
+    let section = ManifestSection::open(reader, node, &ROUTE_KEYS)?;
     let host = match section.get("host") {
         Some(node) => read_host(reader, node),
         None => app.map(defaults::route_host),
     };
-    let path = match section.get("path") {
-        Some(node) => read_path(reader, node),
-        None => Some(defaults::ROUTE_PATH.to_owned()),
+    let conditions = read_conditions(reader, &section);
+    let read_path = if conditions.exact { read_exact_path } else { read_route_path };
+    let path = section
+        .parsed("path", |path| read_path(path).map_err(|reason| format!("{path:?} {reason}")));
+    let protocols: &[_] = if section.get("tcp").is_some() { &RELAYABLE } else { &ROUTABLE };
+    let to = section.get("to").and_then(|node| read_targets(reader, outline, node, protocols));
+    let route = Route {
+        name: entry.key.clone(),
+        path: path.unwrap_or_else(|| defaults::ROUTE_PATH.to_owned()),
+        to: to.unwrap_or_default(),
+        timeout: section
+            .duration("timeout", defaults::ROUTE_TIMEOUT_RANGE)
+            .unwrap_or(ROUTE_TIMEOUT),
+        conditions,
+        rewrite: action::read_rewrite(reader, &section),
+        sticky: section.parsed("sticky", parse_sticky),
+        tls: section.get("tls").and_then(|node| read_tls(reader, outline, node)),
+        policies: read_policies(reader, outline, &section, shared.unwrap_or_default()),
+        action: action::read_action(reader, outline, &section)?,
+        host: host?,
     };
-    let to = section.require("to", TO_HELP).and_then(|node| read_targets(reader, outline, node));
-    let timeout = match section.get("timeout") {
-        Some(node) => reader.duration(node, defaults::ROUTE_TIMEOUT_RANGE),
-        None => Some(synod_spec::ROUTE_TIMEOUT),
-    };
-    name_is_valid.then_some(())?;
-    let name = entry.key.clone();
-    Some(Route { name, host: host?, path: path?, to: to?, timeout: timeout?, ..Route::default() })
+    // A default in place of an invalid value would cause follow-up errors.
+    if !name_is_valid || reader.problem_count() > problem_count {
+        return None;
+    }
+    checks::check_route(reader, &route, &entry.node, node);
+    Some(route)
 }
-
-const TO_HELP: &str = "to = \"api\", to = \"api:http\", or a list such as \
-    [{ service = \"api\", weight = 90 }, { service = \"canary\", weight = 10 }]";
 
 fn read_host(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     // Host names are case-insensitive (RFC 4343 §3).
@@ -65,141 +113,51 @@ fn read_host(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     None
 }
 
-fn read_path(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
-    let path = reader.string(node)?;
-    match read_route_path(&path) {
-        Ok(path) => Some(path),
-        Err(reason) => {
-            reader.report(node, format!("{path:?} {reason}"));
-            None
+fn read_conditions(reader: &ManifestReader<'_>, section: &ManifestSection<'_>) -> RouteConditions {
+    let mut query = BTreeMap::new();
+    for entry in section.get("query").and_then(|node| open_map(reader, node)).unwrap_or_default() {
+        if entry.key.is_empty() {
+            reader.report_key(entry, "a query parameter needs a name");
         }
+        query.extend(reader.string(&entry.node).map(|value| (entry.key.clone(), value)));
+    }
+    RouteConditions {
+        exact: section.flag("exact"),
+        methods: section.nonempty_strings("methods", parse_method).unwrap_or_default(),
+        headers: read_headers(reader, section.get("headers"), parse_readable_header),
+        query,
     }
 }
 
-fn read_targets(
+fn parse_sticky(text: &str) -> Result<StickyKey, String> {
+    match text.split_once(':') {
+        None if text == "address" => Ok(StickyKey::Address),
+        None if text == "consumer" => Ok(StickyKey::Consumer),
+        Some(("cookie", name)) if is_token(name) => Ok(StickyKey::Cookie(name.to_owned())),
+        Some(("header", name)) => parse_readable_header(name).map(StickyKey::Header),
+        _ => Err(format!(
+            r#"must be "address", "consumer", "cookie:NAME" or "header:NAME", found {text:?}"#
+        )),
+    }
+}
+
+fn read_tls(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     node: &TomlNode,
-) -> Option<Vec<RouteTarget>> {
-    let nodes = match &node.value {
-        NodeValue::Array(nodes) => nodes,
-        NodeValue::String(_) => {
-            return read_endpoint(reader, outline, node, defaults::ROUTE_WEIGHT)
-                .map(|target| vec![target]);
-        }
+) -> Option<RouteTls> {
+    if node.is_table() {
+        let section = ManifestSection::open(reader, node, &TLS_KEYS)?;
+        let [cert, key] = ["cert", "key"]
+            .map(|key| outline.read_pem_secret(reader, section.require(key, TLS_HELP)?));
+        return Some(RouteTls::Secrets { cert: cert?, key: key? });
+    }
+    match node.as_str().and_then(|_| reader.string(node)).as_deref() {
+        Some("auto") => Some(RouteTls::Acme),
+        Some("local") => Some(RouteTls::Local),
         _ => {
-            let message = format!("must be a service or a list, found {}", node.kind());
-            reader.report_help(node, message, TO_HELP);
-            return None;
-        }
-    };
-    if nodes.is_empty() || nodes.len() > TARGETS_MAX {
-        let message = format!("must have 1 to {TARGETS_MAX} services, found {}", nodes.len());
-        reader.report_help(node, message, TO_HELP);
-        return None;
-    }
-    let parsed_targets: Vec<_> =
-        nodes.iter().map(|node| read_target(reader, outline, node)).collect();
-    let targets = parsed_targets.into_iter().collect::<Option<Vec<_>>>()?;
-    for (index, target) in targets.iter().enumerate() {
-        let is_same =
-            |other: &RouteTarget| other.service == target.service && other.port == target.port;
-        if targets[..index].iter().any(is_same) {
-            let message = format!("\"{}:{}\" is listed twice", target.service, target.port);
-            reader.report_help(&nodes[index], message, "list it once, with the sum of the weights");
-        }
-    }
-    if targets.iter().all(|target| target.weight == 0) {
-        reader.report(node, "all weights are 0, so no request could go anywhere");
-        return None;
-    }
-    Some(targets)
-}
-
-fn read_target(
-    reader: &ManifestReader<'_>,
-    outline: &ManifestOutline<'_>,
-    node: &TomlNode,
-) -> Option<RouteTarget> {
-    match node.value {
-        NodeValue::String(_) => read_endpoint(reader, outline, node, defaults::ROUTE_WEIGHT),
-        NodeValue::Table(_) => {
-            let section = ManifestSection::open(reader, node, &TARGET_KEYS)?;
-            let weight = section.get("weight").map_or(Some(defaults::ROUTE_WEIGHT), |node| {
-                reader.integer(node, defaults::ROUTE_WEIGHT_RANGE)
-            });
-            let endpoint = section.require("service", TO_HELP)?;
-            let target = read_endpoint(reader, outline, endpoint, 0)?;
-            Some(RouteTarget { weight: weight?, ..target })
-        }
-        _ => {
-            let message = format!("must be a service or a table, found {}", node.kind());
-            reader.report_help(node, message, TO_HELP);
+            reader.report_help(node, "is not a source of certificates", TLS_HELP);
             None
         }
-    }
-}
-
-/// Reads `"service"` or `"service:port"`.
-fn read_endpoint(
-    reader: &ManifestReader<'_>,
-    outline: &ManifestOutline<'_>,
-    node: &TomlNode,
-    weight: u32,
-) -> Option<RouteTarget> {
-    let text = reader.string(node)?;
-    let (name, port) = match text.split_once(':') {
-        Some((name, port)) => (name, Some(port)),
-        None => (text.as_str(), None),
-    };
-    let found = match outline.services.get(name) {
-        Some(service) => find_port(service, port),
-        None => Err(outline.unknown_service(name)),
-    };
-    match found {
-        Ok(port) => Some(RouteTarget { service: name.to_owned(), port, weight }),
-        Err((message, help)) => {
-            reader.report_help(node, message, help);
-            None
-        }
-    }
-}
-
-/// Resolves a target's port name, which defaults to the first HTTP or gRPC port.
-fn find_port(service: &OutlineService<'_>, port: Option<&str>) -> Result<String, (String, String)> {
-    let name = service.name;
-    if service.kind == Kind::Task {
-        let message = format!("{name:?} is a task, which takes no requests");
-        return Err((message, "name a service".to_owned()));
-    }
-    let port = match port {
-        Some(port) => Some(service.port(port)?),
-        None => service.first_port(&ROUTABLE),
-    };
-    match port {
-        Some(port) if ROUTABLE.contains(&port.protocol) => Ok(port.name.clone()),
-        Some(port) => {
-            let message = format!("port {:?} of service {name:?} speaks tcp", port.name);
-            Err((message, "the gateway routes to http and grpc ports".to_owned()))
-        }
-        None => {
-            let message = format!("service {name:?} has no http or grpc port");
-            let help = format!("give it one: ports = {{ http = \"auto\" }} in [service.{name}]");
-            Err((message, help))
-        }
-    }
-}
-
-/// Reports routes with the same host and path.
-pub(crate) fn check_conflicts(reader: &ManifestReader<'_>, routes: &[(&TomlEntry, Route)]) {
-    let mut route_names: BTreeMap<(&str, &str), &str> = BTreeMap::new();
-    for (entry, route) in routes {
-        let key = (route.host.as_str(), route.path.as_str());
-        if let Some(first) = route_names.get(&key) {
-            let message = format!("route {first:?} already matches {}{}", key.0, key.1);
-            let node = entry.node.get("path").or(entry.node.get("host")).unwrap_or(&entry.node);
-            reader.report_help(node, message, "give one of them another host or path");
-        }
-        route_names.entry(key).or_insert(&route.name);
     }
 }

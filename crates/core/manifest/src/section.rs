@@ -1,11 +1,12 @@
 //! Tables with a fixed set of keys. Opening one reports its unknown keys.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
 
 use synod_text::did_you_mean;
 use synod_toml::{NodeValue, TomlEntry, TomlNode, join_key};
 
-use crate::reader::{ManifestReader, labeled_list};
+use crate::reader::{ManifestReader, labeled_list, one_or_many};
 
 /// The known keys of one kind of table.
 pub(crate) struct SectionKeys {
@@ -18,6 +19,10 @@ pub(crate) struct SectionKeys {
 const KEY_ALIASES: [(&str, &str); 1] = [("side_by_side", "concurrency")];
 
 impl SectionKeys {
+    pub(crate) const fn new(supported: &'static [&'static str]) -> Self {
+        Self { supported, planned: &[] }
+    }
+
     /// Returns the supported key for which `key` is an alias, or else `key` itself.
     fn canonical<'k>(&self, key: &'k str) -> &'k str {
         KEY_ALIASES
@@ -94,6 +99,69 @@ impl<'a> ManifestSection<'a> {
     /// Returns whether the table has any of `keys`, even unsupported ones.
     pub(crate) fn contains_any(&self, keys: &[&str]) -> bool {
         self.entries.iter().any(|entry| keys.contains(&entry.key.as_str()))
+    }
+}
+
+/// Readers of optional keys. They report an invalid value, and treat it as missing.
+impl ManifestSection<'_> {
+    pub(crate) fn flag(&self, key: &str) -> bool {
+        self.get(key).and_then(|node| self.reader.boolean(node)).unwrap_or(false)
+    }
+
+    pub(crate) fn integer(&self, key: &str, range: RangeInclusive<u32>) -> Option<u32> {
+        self.reader.integer(self.get(key)?, range)
+    }
+
+    pub(crate) fn duration(&self, key: &str, range: RangeInclusive<Duration>) -> Option<Duration> {
+        self.reader.duration(self.get(key)?, range)
+    }
+
+    pub(crate) fn parsed<T>(
+        &self,
+        key: &str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Option<T> {
+        self.reader.parsed(self.get(key)?, parse)
+    }
+
+    /// Reads one string or a list of them.
+    pub(crate) fn strings(
+        &self,
+        key: &str,
+        parse: fn(&str) -> Result<String, String>,
+    ) -> Option<Vec<String>> {
+        let nodes = one_or_many(self.get(key)?);
+        Some(nodes.iter().filter_map(|node| self.reader.parsed(node, parse)).collect())
+    }
+
+    pub(crate) fn nonempty_strings(
+        &self,
+        key: &str,
+        parse: fn(&str) -> Result<String, String>,
+    ) -> Option<Vec<String>> {
+        if let Some(node) = self.get(key).filter(|node| one_or_many(node).is_empty()) {
+            self.reader.report(node, "must have at least one value");
+        }
+        self.strings(key, parse)
+    }
+}
+
+/// Prepares a merge: if `overlay` has one of `keys` in the table at `path`, removes the others from
+/// that table in `base`.
+pub(crate) fn remove_alternatives(
+    base: &mut TomlNode,
+    overlay: &TomlNode,
+    path: &[&str],
+    keys: &[&str],
+) {
+    let NodeValue::Table(entries) = &mut base.value else { return };
+    if let Some((key, rest)) = path.split_first() {
+        let base = entries.iter_mut().find(|entry| entry.key == *key);
+        if let Some((base, overlay)) = base.zip(overlay.get(key)) {
+            remove_alternatives(&mut base.node, overlay, rest, keys);
+        }
+    } else if let Some(chosen) = keys.iter().find(|key| overlay.get(key).is_some()) {
+        entries.retain(|entry| entry.key == *chosen || !keys.contains(&entry.key.as_str()));
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use synod_shell::{SplitWordsError, is_assignment, split_words};
-use synod_spec::{Kind, Port, Reload, Service, Template, TemplateSegment, resolve_path};
+use synod_spec::{Kind, Port, Protocol, Reload, Service, Template, TemplateSegment, resolve_path};
 use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::data::read_data;
@@ -16,14 +16,18 @@ use crate::name::check_name;
 use crate::need::{DependencyEdge, read_needs};
 use crate::reader::ManifestReader;
 use crate::reference::ServiceScope;
+use crate::resilience::{RESILIENCE_KEYS, read_resilience};
 use crate::section::{ManifestSection, SectionKeys, open_map};
 use crate::update::read_update;
 use crate::vars::read_scalar;
 
 pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
     supported: &[
+        "balance",
+        "breaker",
         "build",
         "data",
+        "deadline",
         "dir",
         "env",
         "env_file",
@@ -35,6 +39,7 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "ports",
         "reload",
         "restart",
+        "retry",
         "run",
         "stdin",
         "stop",
@@ -129,6 +134,8 @@ pub(crate) fn read_service<'a>(
         Some(node) => read_stop(reader, node),
         None => Some(defaults::stop()),
     };
+    let resilience = read_resilience(reader, &section);
+    check_resilience_applies(scope, &entry.node);
     let ports: Vec<Port> =
         scope.service.ports.iter().map(|declared| declared.port.clone()).collect();
     name_is_valid.then_some(())?;
@@ -153,12 +160,21 @@ pub(crate) fn read_service<'a>(
         restart: restart?,
         stop: stop?,
         update_order: None,
-        resilience: synod_spec::Resilience::default(),
+        resilience,
     };
     if let Some(node) = section.get("update") {
         service.update_order = read_update(scope, node, &service)?;
     }
     Some(service)
+}
+
+fn check_resilience_applies(scope: ServiceScope<'_>, node: &TomlNode) {
+    if scope.service.first_port(&[Protocol::Grpc, Protocol::Http]).is_none() {
+        for entry in RESILIENCE_KEYS.iter().filter_map(|key| node.entry(key)) {
+            let message = "applies to calls to this service, which has no http or grpc port";
+            scope.reader.report_key(entry, message);
+        }
+    }
 }
 
 const RUN_HELP: &str =

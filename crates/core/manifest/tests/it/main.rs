@@ -7,6 +7,7 @@ mod parsing;
 mod problems;
 mod properties;
 mod reference;
+mod routes;
 mod service;
 
 use std::path::Path;

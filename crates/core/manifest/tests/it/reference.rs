@@ -6,7 +6,7 @@ const REFERENCE: &str = include_str!("../../../../../docs/reference/manifest.md"
 const COMPOSE: &str = include_str!("../../../../../docs/start/compose.md");
 
 /// Each table, with the lines that it needs to be valid.
-const MINIMAL_TABLES: [(&str, &str); 16] = [
+const MINIMAL_TABLES: [(&str, &str); 17] = [
     ("", "app = \"a\"\n[service.s]\nrun = \"x\"\n"),
     ("service.s", ""),
     ("service.s.build", "command = \"x\"\n"),
@@ -19,6 +19,7 @@ const MINIMAL_TABLES: [(&str, &str); 16] = [
     ("config.c", "value = \"x\"\n"),
     ("secret.s", ""),
     ("events", ""),
+    ("policy.p", ""),
     ("route.r", "to = \"s\"\n"),
     ("saga.s", "steps = [{ name = \"x\", sleep = \"1s\" }]\n"),
     ("schedule.s", "cron = \"@daily\"\nevent = \"x\"\n"),
@@ -75,7 +76,6 @@ fn planned_keys_are_rejected() {
             "[service.NAME]" => "service.s",
             "[service.NAME.restart]" => "service.s.restart",
             "[service.NAME.stop]" => "service.s.stop",
-            "[route.NAME]" => "route.r",
             "[schedule.NAME]" => "schedule.s",
             "[subscription.NAME]" => "subscription.s",
             _ => "",
@@ -86,5 +86,5 @@ fn planned_keys_are_rejected() {
             keys += 1;
         }
     }
-    assert_eq!(keys, 27);
+    assert_eq!(keys, 22);
 }
