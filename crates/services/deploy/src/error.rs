@@ -45,9 +45,9 @@ pub enum DeployError {
     Secret(#[from] SecretError),
     #[error(
         "secret {app}/{name} is used by {}; remove it from the manifest and run `synod up` first",
-        services.join(", ")
+        users.join(", ")
     )]
-    SecretInUse { app: String, name: String, services: Vec<String> },
+    SecretInUse { app: String, name: String, users: Vec<String> },
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use synod_document::Document;
 use synod_jobs::JobValues;
 use synod_placement::Bindings;
-use synod_secrets::{PreparedSecret, SecretValue};
-use synod_spec::{App, FileSource, Reload, Service, Template, TemplateSegment};
+use synod_secrets::{PreparedSecret, SecretError, SecretValue};
+use synod_spec::{App, FileSource, Reload, Route, Service, Template, TemplateSegment};
 use synod_store::Digest;
 
 use crate::DeployError;
@@ -36,8 +36,13 @@ impl AppValues {
         );
     }
 
-    /// Returns the values of each service that uses any.
+    /// Returns the values of each service that uses any. Also checks the secrets of routes.
     pub(crate) fn for_jobs(&self, app: &App) -> Result<BTreeMap<String, JobValues>, DeployError> {
+        let mut names = app.routes.values().flat_map(Route::secret_names);
+        if let Some(name) = names.find(|name| !self.bindings.secrets.contains_key(*name)) {
+            let (app, name) = (app.name.clone(), name.to_owned());
+            return Err(SecretError::Unset { app, name, alternative: String::new() }.into());
+        }
         let users = app.services.values().filter(|service| service.uses_configs_or_secrets());
         users
             .map(|service| {

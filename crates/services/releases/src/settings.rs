@@ -65,6 +65,7 @@ impl AppSettings {
         let mut app = serde_json::to_value(manifest.to_repr()).unwrap_or_default();
         for (name, service) in &manifest.services {
             let (path, json) = (format!("service.{name}"), &mut app["services"][name]);
+            ungroup(json, &["resilience"]);
             let words: Vec<_> = service.run.iter().map(Template::to_string).collect();
             json["run"] = words.join(" ").into();
             json["data"] = service.data.as_ref().map(Template::to_string).into();
@@ -85,6 +86,9 @@ impl AppSettings {
                 settings.add_fingerprint(format!("{path}.program"), hash);
             }
         }
+        for name in manifest.routes.keys() {
+            settings.add_route(name, app["routes"][name].take());
+        }
         for (name, config) in &manifest.configs {
             app["configs"][name]["source"] = match &config.source {
                 ConfigSource::File(path) => path.display().to_string().into(),
@@ -96,7 +100,6 @@ impl AppSettings {
         for (field, path) in [
             ("configs", "config"),
             ("retention", "events"),
-            ("routes", "route"),
             ("sagas", "saga"),
             ("schedules", "schedule"),
             ("secrets", "secret"),
@@ -114,6 +117,23 @@ impl AppSettings {
             let setting = SettingValue { shown: MASK.to_owned(), digest: digest(value) };
             self.0.insert(format!("service.{service}.variable.{name}"), setting);
         }
+    }
+
+    fn add_route(&mut self, name: &str, mut json: Value) {
+        ungroup(&mut json, &["action", "conditions", "policies", "resilience"]);
+        json["name"] = Value::Null;
+        json["policy"] = json["shared"].take();
+        json["rate"] = json["rates"].take();
+        // A request header may hold a credential for the service.
+        for verb in ["add", "set"] {
+            let headers = json["request_headers"][verb].take();
+            for (header, value) in headers.as_object().into_iter().flatten() {
+                let setting =
+                    SettingValue { shown: MASK.to_owned(), digest: digest(&value.to_string()) };
+                self.0.insert(format!("route.{name}.request_headers.{verb}.{header}"), setting);
+            }
+        }
+        self.add(&format!("route.{name}"), &json);
     }
 
     fn add_fingerprint(&mut self, path: String, hash: &str) {
@@ -144,8 +164,10 @@ impl AppSettings {
             Value::Object(fields) => match Duration::deserialize(value) {
                 Ok(duration) => humantime::format_duration(duration).to_string(),
                 Err(_) => {
-                    let is_in_path =
-                        |name: &str, value: &Value| name == "name" && value.is_string();
+                    // In a route, `name` can be a header or a query parameter.
+                    let is_in_path = |name: &str, value: &Value| {
+                        name == "name" && value.is_string() && !path.starts_with("route.")
+                    };
                     let fields = fields.iter().filter(|(name, value)| !is_in_path(name, value));
                     return fields
                         .for_each(|(name, value)| self.add(&format!("{path}.{name}"), value));
@@ -188,6 +210,16 @@ impl AppSettings {
     }
 }
 
+/// Moves the members of `groups` up into `json`, where a manifest has them.
+fn ungroup(json: &mut Value, groups: &[&str]) {
+    let Value::Object(fields) = json else { return };
+    for group in groups {
+        if let Some(Value::Object(members)) = fields.remove(*group) {
+            fields.extend(members);
+        }
+    }
+}
+
 /// Formats a variable's value with its references visible and its literal text masked.
 fn mask_template(value: &Template) -> String {
     let rendered = |segment: &TemplateSegment| match segment {
@@ -200,4 +232,26 @@ fn mask_template(value: &Template) -> String {
 
 fn digest(text: &str) -> String {
     synod_base::hex(&synod_crypto::sha256(text.as_bytes())[..16])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn route_settings_have_their_manifest_keys() {
+        let text = include_str!("../../../core/manifest/testdata/gateway.toml");
+        let app = synod_manifest::parse(text, "/app.toml".as_ref(), &Default::default()).unwrap();
+        let settings = AppSettings::from_app(&app, &BTreeMap::new());
+        for entry in [
+            ("route.all.deadline", "2s"),
+            ("route.all.query.name", "2"),
+            ("route.all.rate.1.by", "consumer"),
+            ("route.all.request_headers.set.x-a", MASK),
+            ("route.text.respond.status", "503"),
+            ("service.api.retry.attempts", "3"),
+        ] {
+            assert!(settings.entries().any(|other| other == entry), "{entry:?}");
+        }
+    }
 }

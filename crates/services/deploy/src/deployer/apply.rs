@@ -13,7 +13,7 @@ use synod_placement::Bindings;
 use synod_releases::{ReleaseCause, ReleaseDraft};
 use synod_secrets::SecretValue;
 use synod_spec::App;
-use synod_store::BoxFuture;
+use synod_store::{BoxFuture, Error as StoreError};
 
 use super::pending::{PendingChange, foreign_owner};
 use super::{Deployer, check_note, retry};
@@ -52,6 +52,7 @@ impl Deployer {
     ) -> BoxFuture<'a, Result<ApplyPlan, DeployError>> {
         Box::pin(async move {
             check_note(&request.note)?;
+            self.check_tls_support(&request.params.app)?;
             let dry_run = Self { secrets: self.secrets.dry_run(), ..self.clone() };
             let mut pending = PendingChange::new(&dry_run, &request.note);
             Ok(pending.prepare_apply(jobs, request).await?.0.plan)
@@ -71,6 +72,7 @@ impl Deployer {
         Box::pin(async move {
             let DeployRequest { params, note, .. } = request;
             check_note(note)?;
+            self.check_tls_support(&params.app)?;
             let pending = || PendingChange::new(self, note);
             let with_release = retry(&params.app.name, || Box::pin(pending().apply(jobs, request)));
             if params.app.has_configs_or_secrets() {
@@ -93,6 +95,17 @@ impl Deployer {
                 result => result,
             }
         })
+    }
+
+    /// Certificates are stored like secrets, which etcd cannot hold.
+    fn check_tls_support(&self, app: &App) -> Result<(), StoreError> {
+        let route = app.routes.values().find(|route| route.tls.is_some());
+        let Some(route) = route.filter(|_| !self.control.is_supported()) else { return Ok(()) };
+        let feature = format!(
+            "`tls`, which route {} sets; use Synod's own store instead of `--store etcd://`",
+            route.name
+        );
+        Err(StoreError::Unsupported { feature: feature.into() })
     }
 }
 

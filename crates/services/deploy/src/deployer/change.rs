@@ -26,6 +26,8 @@ pub struct ChangeOutcome {
     pub release: Option<u64>,
     /// The services that get the change, including stopped ones, by app.
     pub services: BTreeMap<String, Vec<String>>,
+    /// The routes that use the changed secret.
+    pub routes: Vec<String>,
 }
 
 impl Deployer {
@@ -68,7 +70,7 @@ impl Deployer {
     /// Changes a secret, and the jobs that use it. The app need not exist yet.
     ///
     /// # Errors
-    /// Fails if a service cannot use the new value, or uses the secret to remove.
+    /// Fails if a service cannot use the new value, or the secret to remove is in use.
     pub fn change_secret<'a>(
         &'a self,
         app: &'a str,
@@ -121,7 +123,7 @@ impl PendingChange<'_> {
         let record = self.running_apps(app).await?.remove(app);
         let before = self.secret_bindings(app).await?.remove(name);
         let prepared = self.deployer.secrets.prepare(app, name, change, self.note).await?;
-        let outcome = ChangeOutcome {
+        let mut outcome = ChangeOutcome {
             version: prepared.binding.map(|binding| binding.version),
             previous: before.map(|binding| binding.version),
             is_changed: prepared.binding != before,
@@ -131,6 +133,7 @@ impl PendingChange<'_> {
             record.filter(|record| outcome.is_changed && record.app.secrets.contains_key(name))
         {
             self.rebind_secret(&record, name, &prepared).await?;
+            outcome.routes = record.app.routes_using_secret(name);
         }
         self.extend(prepared.txn);
         self.finish(app, outcome).await
@@ -163,9 +166,10 @@ impl PendingChange<'_> {
 
 fn check_unused(app: &App, name: &str) -> Result<(), DeployError> {
     let users = app.services.values().filter(|service| service.secret_names().contains(name));
-    let services: Vec<_> = users.map(|service| service.name.clone()).collect();
-    if services.is_empty() {
+    let routes = app.routes_using_secret(name).into_iter().map(|route| format!("route {route}"));
+    let users: Vec<_> = users.map(|service| service.name.clone()).chain(routes).collect();
+    if users.is_empty() {
         return Ok(());
     }
-    Err(DeployError::SecretInUse { app: app.name.clone(), name: name.to_owned(), services })
+    Err(DeployError::SecretInUse { app: app.name.clone(), name: name.to_owned(), users })
 }

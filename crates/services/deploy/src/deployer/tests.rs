@@ -252,3 +252,22 @@ async fn pruning_keeps_the_versions_of_kept_releases() {
     let numbers: Vec<_> = history.iter().rev().map(|version| version.number).collect();
     assert_eq!(numbers, [1, 5].into_iter().chain(21..=120).collect::<Vec<_>>());
 }
+
+#[tokio::test]
+async fn secret_of_a_route_counts_as_used() {
+    let f = Fixture::new();
+    let open = "app = 'shop'\nservice.s.run = 'x'\nroute.admin.respond = {}";
+    let closed = format!("{open}\nsecret.db = {{}}\nroute.admin.auth.basic.root = 'secret.db'");
+    let set = |value: &'static str| f.secret(SecretChange::Set(SecretValue::new(value)));
+    assert_refused(f.apply(request(&closed)).await, "synod secret set db");
+    set("first").await.unwrap();
+    f.apply(request(&closed)).await.unwrap();
+    assert_eq!(set("second").await.unwrap().routes, ["admin"]);
+    assert_refused(f.secret(SecretChange::Remove).await, "used by route admin");
+
+    let plan = f.apply(request(&open.replace("{}", "{ status = 404 }"))).await.unwrap();
+    assert!(plan.to_string().contains("respond, auth"), "{plan}");
+    f.secret(SecretChange::Remove).await.unwrap();
+    let rollback = DeployRequest { rollback_to: Some(1), ..request(&closed) };
+    assert_refused(f.apply(rollback).await, "synod secret set db");
+}

@@ -10,7 +10,7 @@ use synod_spec::{
     StickyKey,
 };
 
-use super::{fields, variants};
+use super::{fields, variants, words};
 
 fields!(Route {
     name: String,
@@ -131,4 +131,44 @@ fields!(Retry {
 
 fields!(Breaker { failures: u32, eject: Duration, max_ejected_percent: u32 });
 
-variants!(Balance { Latency, RoundRobin });
+words!(Balance { Latency = "latency", RoundRobin = "round-robin" });
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use synod_manifest::{ManifestOptions, parse};
+    use synod_spec::App;
+
+    use crate::format::{HasRepr, required_format};
+    use crate::version::version;
+
+    fn app(text: &str) -> App {
+        parse(text, Path::new("/app.toml"), &ManifestOptions::default()).unwrap()
+    }
+
+    #[test]
+    fn format_5_is_stable() {
+        let app = app(include_str!("../../../../core/manifest/testdata/gateway.toml"));
+        let golden = include_str!("../../testdata/format-5.json").trim_end();
+        let stored = serde_json::to_string(&app.to_repr()).unwrap();
+        assert!(stored == golden, "{stored}");
+        assert_eq!(App::from_repr(serde_json::from_str(golden).unwrap()), app);
+    }
+
+    #[test]
+    fn format_5_is_needed_only_where_used_and_restarts_nothing() {
+        let plain = "app = 'a'\nroute.r.to = 's'\nservice.s.run = 'x'\nservice.s.ports.p = 'auto'";
+        let version = |app: &App| version(&app.services["s"], None, None).unwrap();
+        for (lines, format) in [
+            ("route.r.strip = false", 1),
+            ("route.r.strip = true", 5),
+            ("route.r.allow = '::1'\nsecret.s = {}", 5),
+            ("service.s.retry = {}\nsecret.s = {}", 5),
+        ] {
+            let changed = app(&format!("{plain}\n{lines}"));
+            assert_eq!(required_format(&changed), format, "{lines}");
+            assert_eq!(version(&changed), version(&app(plain)));
+        }
+    }
+}

@@ -18,6 +18,7 @@ use crate::version::{changed_fields, version};
 use crate::{AppRecord, AppState, ApplyError, ApplyParams, CallerEnvironment, Sources};
 
 mod events;
+mod route;
 
 /// The writes that apply a manifest, and the plan that describes them to the user.
 #[derive(Debug)]
@@ -146,14 +147,7 @@ impl AppDiff {
                     None => PlanChange::Create,
                     Some(old) if old == route => PlanChange::Unchanged,
                     Some(old) => {
-                        let fields = [
-                            ("host", old.host != route.host),
-                            ("path", old.path != route.path),
-                            ("to", old.to != route.to),
-                            ("timeout", old.timeout != route.timeout),
-                        ];
-                        let fields = fields.iter().filter(|(_, changed)| *changed);
-                        let fields = fields.map(|(field, _)| (*field).to_owned()).collect();
+                        let fields = route::changed_fields(old, route);
                         PlanChange::Update { fields, restarts: false }
                     }
                 },
