@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::BadRequestError;
+use crate::{BadRequestError, Rejection, RejectionKind, RouteError};
 
 /// The reason why the proxy failed to serve a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,23 @@ pub enum ErrorCause {
         instance: String,
     },
     BadRequest(BadRequestError),
+    /// The circuit breaker has ejected every instance.
+    CircuitOpen {
+        /// `<app>/<service>`.
+        service: String,
+    },
+    DeadlineExceeded {
+        /// `<app>/<service>`.
+        service: String,
+        after: Duration,
+    },
+    /// A required part of an aggregated response failed.
+    PartFailed {
+        part: String,
+        status: u16,
+        reason: String,
+    },
+    Rejected(Rejection),
     /// The route's timeout expired.
     Timeout {
         /// `<app>/<service>`.
@@ -54,10 +71,15 @@ impl ErrorCause {
     #[must_use]
     pub fn status(&self) -> u16 {
         match self {
-            Self::ConnectFailed { .. } | Self::NoEndpoints { .. } | Self::Overloaded { .. } => 503,
+            Self::ConnectFailed { .. }
+            | Self::NoEndpoints { .. }
+            | Self::Overloaded { .. }
+            | Self::CircuitOpen { .. } => 503,
             Self::NoRoute { .. } => 404,
             Self::BadRequest(error) => error.status(),
-            Self::Timeout { .. } => 504,
+            Self::PartFailed { status, .. } => *status,
+            Self::Rejected(rejection) => rejection.kind.status(),
+            Self::DeadlineExceeded { .. } | Self::Timeout { .. } => 504,
             Self::UpstreamFailed { .. } => 502,
         }
     }
@@ -71,6 +93,10 @@ impl ErrorCause {
             Self::NoRoute { .. } => "no_route",
             Self::Overloaded { .. } => "overloaded",
             Self::BadRequest(_) => "bad_request",
+            Self::CircuitOpen { .. } => "circuit_open",
+            Self::DeadlineExceeded { .. } => "deadline_exceeded",
+            Self::PartFailed { .. } => "part_failed",
+            Self::Rejected(rejection) => rejection.kind.code(),
             Self::Timeout { .. } => "timeout",
             Self::UpstreamFailed { .. } => "upstream_failed",
         }
@@ -85,6 +111,10 @@ impl ErrorCause {
             Self::NoRoute { .. } => "no route matches",
             Self::Overloaded { .. } => "the instance is overloaded",
             Self::BadRequest(_) => "the request is invalid",
+            Self::CircuitOpen { .. } => "the circuit breaker is open",
+            Self::DeadlineExceeded { .. } => "the deadline has passed",
+            Self::PartFailed { .. } => "a required part failed",
+            Self::Rejected(rejection) => rejection.kind.title(),
             Self::Timeout { .. } => "the request took too long",
             Self::UpstreamFailed { .. } => "the instance failed to respond",
         }
@@ -108,6 +138,14 @@ impl fmt::Display for ErrorCause {
                 write!(f, "{instance} of {service} has reached its limit of concurrent requests")
             }
             Self::BadRequest(error) => error.fmt(f),
+            Self::CircuitOpen { service } => {
+                write!(f, "every instance of {service} is ejected after repeated failures")
+            }
+            Self::DeadlineExceeded { service, after } => {
+                write!(f, "{service} did not respond within the deadline of {after:?}")
+            }
+            Self::PartFailed { part, reason, .. } => write!(f, "part {part} failed: {reason}"),
+            Self::Rejected(rejection) => f.write_str(&rejection.reason),
             Self::Timeout { service, after } => {
                 write!(f, "{service} did not respond within {after:?}")
             }
@@ -115,6 +153,24 @@ impl fmt::Display for ErrorCause {
                 write!(f, "{instance} of {service} failed to respond: {reason}")
             }
         }
+    }
+}
+
+impl From<Rejection> for ErrorCause {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
+
+impl From<RouteError> for ErrorCause {
+    fn from(error: RouteError) -> Self {
+        let kind = match error {
+            RouteError::BadRequest(error) => return Self::BadRequest(error),
+            RouteError::NoRoute { host, path } => return Self::NoRoute { host, path },
+            RouteError::Protected { .. } => RejectionKind::Forbidden,
+            RouteError::Unavailable { .. } => RejectionKind::Unavailable,
+        };
+        kind.because(error.to_string()).into()
     }
 }
 

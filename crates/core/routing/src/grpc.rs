@@ -25,17 +25,25 @@ pub fn has_grpc_trailers(media_type: &[u8]) -> bool {
 }
 
 /// Returns the `grpc-status` for `cause`. It is the one that gRPC libraries derive from the HTTP
-/// status, so clients retry in the same cases.
+/// status, so clients retry in the same cases. Deadlines and size limits have their own statuses.
 #[must_use]
 pub fn grpc_status(cause: &ErrorCause) -> u8 {
     const UNKNOWN: u8 = 2;
+    const DEADLINE_EXCEEDED: u8 = 4;
+    const PERMISSION_DENIED: u8 = 7;
+    const RESOURCE_EXHAUSTED: u8 = 8;
     const UNIMPLEMENTED: u8 = 12;
     const INTERNAL: u8 = 13;
     const UNAVAILABLE: u8 = 14;
+    const UNAUTHENTICATED: u8 = 16;
     match cause.status() {
+        _ if matches!(cause, ErrorCause::DeadlineExceeded { .. }) => DEADLINE_EXCEEDED,
         400 => INTERNAL,
+        401 => UNAUTHENTICATED,
+        403 => PERMISSION_DENIED,
         404 => UNIMPLEMENTED,
-        502..=504 => UNAVAILABLE,
+        413 => RESOURCE_EXHAUSTED,
+        429 | 502..=504 => UNAVAILABLE,
         _ => UNKNOWN,
     }
 }

@@ -42,7 +42,8 @@ pub(crate) fn error_response(
 ) -> Response<ResponseContent> {
     // Details about the request itself reveal nothing new to the client.
     let show_details = options.show_details
-        || matches!(cause, ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_));
+        || matches!(cause, ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_))
+        || matches!(cause, ErrorCause::Rejected(_)) && cause.status() < 500;
     let mut response = match options.grpc_content_type {
         Some(media_type) => grpc_response(cause, media_type, show_details),
         None => problem_response(cause, show_details),
@@ -79,9 +80,14 @@ fn problem_response(cause: &ErrorCause, show_details: bool) -> Response<Response
         }
         ErrorCause::ConnectFailed { service, .. }
         | ErrorCause::Overloaded { service, .. }
+        | ErrorCause::CircuitOpen { service }
+        | ErrorCause::DeadlineExceeded { service, .. }
         | ErrorCause::Timeout { service, .. }
         | ErrorCause::UpstreamFailed { service, .. } => (Some(service.as_str()), [].as_slice()),
-        ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_) => (None, [].as_slice()),
+        ErrorCause::NoRoute { .. }
+        | ErrorCause::BadRequest(_)
+        | ErrorCause::PartFailed { .. }
+        | ErrorCause::Rejected(_) => (None, [].as_slice()),
     };
     let problem = GatewayProblem {
         r#type: "about:blank",
@@ -103,7 +109,7 @@ fn problem_response(cause: &ErrorCause, show_details: bool) -> Response<Response
             ALLOW,
             HeaderValue::from_static("GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS, TRACE"),
         )),
-        503 => drop(headers.insert(RETRY_AFTER, HeaderValue::from_static("1"))),
+        429 | 503 => drop(headers.insert(RETRY_AFTER, HeaderValue::from_static("1"))),
         _ => {}
     }
     response

@@ -1,6 +1,6 @@
 //! Counts requests by service, route, status and latency.
 //!
-//! The counters are attached to the configuration that routed the request, so counting needs no
+//! The counters are attached to the configuration that routed the request, so a response needs no
 //! lock or allocation. They carry over to the next configuration. Their number depends only on the
 //! manifests, never on client input.
 
@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use synod_routing::RejectionKind;
 
 use crate::rate_limit::PerSecondLimit;
 
@@ -38,7 +39,8 @@ const STATUS_SLOTS: usize = 72;
 /// Request statistics for one service and route over some period.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStats {
-    /// `<app>/<service>`, or empty for requests that were not routed.
+    /// `<app>/<service>`, or empty for requests that were not routed. `<app>/` for requests that
+    /// the route answered itself, including those that its policies refused to forward.
     pub service: String,
     /// The route's name, or empty for requests to the service's own address.
     pub route: String,
@@ -52,6 +54,19 @@ pub struct RouteStats {
     pub latencies: Vec<u64>,
     /// The sum of all latencies, in microseconds.
     pub sum_us: u64,
+    /// Refused requests, by [policy](RejectionKind::policy).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rejections: BTreeMap<String, u64>,
+    /// Attempts that a `retry` policy added.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub retries: u64,
+    /// Instances that a `breaker` ejected.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ejections: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl RouteStats {
@@ -81,6 +96,11 @@ impl RouteStats {
             *sum += count;
         }
         self.sum_us += other.sum_us;
+        for (policy, count) in &other.rejections {
+            *self.rejections.entry(policy.clone()).or_default() += count;
+        }
+        self.retries += other.retries;
+        self.ejections += other.ejections;
     }
 }
 
@@ -101,6 +121,9 @@ pub(crate) struct RouteCounters {
     responses: [AtomicU64; STATUS_SLOTS],
     latencies: [AtomicU64; LATENCY_BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
+    rejections: Mutex<BTreeMap<&'static str, u64>>,
+    retries: AtomicU64,
+    ejections: AtomicU64,
     /// This route's own span budget, used once the shared limits are exhausted.
     pub(crate) span_reserve: PerSecondLimit,
 }
@@ -113,6 +136,9 @@ impl RouteCounters {
             responses: std::array::from_fn(|_| AtomicU64::new(0)),
             latencies: std::array::from_fn(|_| AtomicU64::new(0)),
             sum_us: AtomicU64::new(0),
+            rejections: Mutex::default(),
+            retries: AtomicU64::new(0),
+            ejections: AtomicU64::new(0),
             span_reserve: PerSecondLimit::default(),
         }
     }
@@ -136,6 +162,18 @@ impl RouteCounters {
         self.sum_us.fetch_add(elapsed, Ordering::Relaxed);
     }
 
+    pub(crate) fn record_rejection(&self, kind: RejectionKind) {
+        *self.rejections.lock().entry(kind.policy()).or_default() += 1;
+    }
+
+    pub(crate) fn record_retry(&self) {
+        self.retries.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn record_ejection(&self) {
+        self.ejections.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Returns and resets the counts, or returns `None` if there are none.
     fn take(&self) -> Option<RouteStats> {
         let take = |counter: &AtomicU64| match counter.load(Ordering::Relaxed) {
@@ -152,16 +190,22 @@ impl RouteCounters {
         let responses =
             statuses.zip(&self.responses).map(|(status, counter)| (status, take(counter)));
         let responses: BTreeMap<u16, u64> = responses.filter(|(_, count)| *count > 0).collect();
+        let rejections = std::mem::take(&mut *self.rejections.lock());
         let stats = RouteStats {
             service: self.service.clone(),
             route: self.route.clone(),
             responses,
             latencies: self.latencies.iter().map(take).collect(),
             sum_us: take(&self.sum_us),
+            rejections: rejections.into_iter().map(|(policy, n)| (policy.to_owned(), n)).collect(),
+            retries: take(&self.retries),
+            ejections: take(&self.ejections),
         };
         // A concurrent request may be only partly counted. The next call returns the rest.
-        let has_counts =
-            !stats.responses.is_empty() || stats.latencies.iter().any(|count| *count > 0);
+        let has_counts = !stats.responses.is_empty()
+            || stats.latencies.iter().any(|count| *count > 0)
+            || !stats.rejections.is_empty()
+            || stats.retries + stats.ejections > 0;
         has_counts.then_some(stats)
     }
 }

@@ -109,8 +109,14 @@ impl ApiFixture {
                 let responses = [(200, 2), (499, 1), (503, 1)].into();
                 let latencies = vec![1, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
                 let (service, route) = ("shop/web".into(), "site".into());
-                let route_stats =
-                    RouteStats { service, route, responses, latencies, sum_us: 12_500_000 };
+                let route_stats = RouteStats {
+                    service,
+                    route,
+                    responses,
+                    latencies,
+                    sum_us: 12_500_000,
+                    ..RouteStats::default()
+                };
                 TrafficTotals { services: vec![route_stats], updated_at: UNIX_EPOCH }
             }),
             usage_reader: UsageReader::new(&dir.path().join("data")),
