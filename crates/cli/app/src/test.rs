@@ -277,7 +277,8 @@ async fn run_when_ready(
     command
         .args(&args.command[1..])
         .envs(environment)
-        .env("SYNOD_DATA_DIR", session.data_dir.path());
+        .env("SYNOD_DATA_DIR", session.data_dir.path())
+        .env_remove("SYNOD_GATEWAY_LISTEN");
     let status = child_command::run(command, watchdog, interrupts, &session.terminal).await?;
     Ok(status.map_or(TestOutcome::Interrupted, TestOutcome::Exited))
 }

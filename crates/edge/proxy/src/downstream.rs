@@ -7,12 +7,14 @@ use http::HeaderValue;
 use synod_routing::ListenerConfig;
 use synod_task::Tasks;
 
-use crate::ListenerCounters;
 use crate::link::ReaderLink;
 use crate::proxy_state::ProxyState;
+use crate::public_client::PublicClient;
 use crate::reusable_timer::ReusableTimer;
+use crate::tls::TlsSession;
+use crate::{ListenerCounters, ListenerScheme, PublicListener};
 
-/// The name of the public listener.
+/// The name of the loopback gateway's listener.
 pub(crate) const GATEWAY: &str = "gateway";
 
 /// State shared by the requests of one client connection.
@@ -27,6 +29,8 @@ pub(crate) struct Downstream {
     pub(crate) is_trusted: bool,
     /// Whether the listener faces the internet.
     pub(crate) is_public: bool,
+    /// Set on public listeners.
+    pub(crate) client: Option<Arc<PublicClient>>,
     pub(crate) tls: Option<TlsSession>,
     /// Enforces request deadlines.
     pub(crate) timer: ReusableTimer,
@@ -42,21 +46,13 @@ impl Downstream {
     }
 }
 
-/// The outcome of a TLS handshake.
-pub(crate) struct TlsSession {
-    /// The name that chose the certificate: the client's SNI, or else the address it connected to.
-    pub(crate) server_name: String,
-    /// The client's DER chain, leaf first. The client has the leaf's key, but the chain is not
-    /// verified.
-    pub(crate) client_certs: Vec<Vec<u8>>,
-}
-
 /// The state that a listener passes to each accepted connection.
 #[derive(Clone)]
 pub(crate) struct ListenerContext {
     pub(crate) proxy: Arc<ProxyState>,
     pub(crate) listener: Arc<str>,
     pub(crate) counters: Arc<ListenerCounters>,
+    pub(crate) public: Option<PublicListener>,
     /// Cancelled to close the connections.
     pub(crate) tasks: Tasks,
     /// Cancelled to stop accepting. HTTP connections then close after their next response, while
@@ -66,6 +62,9 @@ pub(crate) struct ListenerContext {
 
 impl ListenerContext {
     pub(crate) fn is_tcp(&self) -> bool {
+        if let Some(listener) = self.public {
+            return listener.scheme == ListenerScheme::Tcp;
+        }
         let snapshot = self.proxy.snapshot.load();
         matches!(snapshot.config.listener(&self.listener), Some(ListenerConfig::Tcp(_)))
     }

@@ -13,6 +13,7 @@ mod address_book;
 mod compile;
 mod mirror;
 mod ports;
+mod public_ports;
 mod revision_publisher;
 mod routes;
 
@@ -31,9 +32,11 @@ use synod_store::{Error as StoreError, KeyRange, Revision, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
 use self::compile::compile;
 use self::mirror::StoreMirror;
+use self::public_ports::PublicPorts;
 use self::revision_publisher::RevisionPublisher;
 pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
@@ -42,6 +45,8 @@ use crate::{
 };
 
 const SYNC_TASK: TaskKind = TaskKind::long_running("gateway");
+/// The interval between attempts to bind the port of a TCP route.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Listening sockets taken over from a previous gateway, by name.
 pub type InheritedListeners = BTreeMap<String, TcpListener>;
@@ -50,7 +55,7 @@ pub type InheritedListeners = BTreeMap<String, TcpListener>;
 pub struct GatewayOptions {
     /// The node's name, which must be unique among the store's gateways.
     pub node: String,
-    /// The address of the public listener. Port 0 picks a free port.
+    /// The address of the loopback listener. Port 0 picks a free port.
     pub address: SocketAddr,
     pub proxy: ProxyOptions,
 }
@@ -65,7 +70,7 @@ impl GatewayOptions {
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
 pub enum GatewayStartError {
-    /// Binding the public listener failed.
+    /// Binding a listener failed.
     #[error(transparent)]
     Bind(#[from] ProxyBindError),
     #[error("the gateway cannot read the store")]
@@ -98,7 +103,7 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Binds the public listener, applies the store's state, and spawns the sync loop under
+    /// Binds the listeners, applies the store's state, and spawns the sync loop under
     /// `tasks`.
     ///
     /// # Errors
@@ -125,6 +130,7 @@ impl Gateway {
         let mut watcher = RangeWatcher::new(store.clone(), SYNOD, [KeyRange::all()]);
         let mut mirror = StoreMirror::new(&store, &options.node);
         mirror.apply(&watcher.try_next().await?);
+        let public_listeners = options.proxy.public_listeners.clone();
         let proxy = Proxy::start([], compile(&mirror).config, options.proxy, &tasks)?;
         let address =
             match inherited.remove(GATEWAY) {
@@ -133,6 +139,7 @@ impl Gateway {
                 })?,
                 None => proxy.listen(GATEWAY, options.address)?,
             };
+        let public_ports = PublicPorts::open(&proxy, public_listeners, &mut inherited)?;
         let proxy = Arc::new(proxy);
         let routed = Arc::new(watch::Sender::new(Revision::ZERO));
         let applied = Arc::new(watch::Sender::new(Revision::ZERO));
@@ -143,6 +150,7 @@ impl Gateway {
             mirror,
             proxy: proxy.clone(),
             inherited,
+            public_ports,
             bound_addresses: BTreeMap::new(),
             revisions: RevisionPublisher::new(Arc::clone(&routed), Arc::clone(&applied)),
             rejected: Arc::clone(&rejected),
@@ -247,6 +255,7 @@ struct GatewaySync {
     mirror: StoreMirror,
     /// The previous gateway's listeners that are not in use yet.
     inherited: InheritedListeners,
+    public_ports: PublicPorts,
     bound_addresses: BTreeMap<AddressKey, SocketAddr>,
     revisions: RevisionPublisher,
     rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
@@ -256,13 +265,18 @@ struct GatewaySync {
 
 impl GatewaySync {
     async fn run(mut self, mut watcher: RangeWatcher) {
+        let mut retry_at = Instant::now() + BIND_RETRY_INTERVAL;
         loop {
             let update = tokio::select! {
                 biased;
                 () = self.revisions.publish_next() => continue,
-                update = watcher.next() => update,
+                update = watcher.next() => Some(update),
+                () = sleep_until(retry_at), if self.public_ports.has_unbound() => {
+                    retry_at = Instant::now() + BIND_RETRY_INTERVAL;
+                    None
+                }
             };
-            if !self.mirror.apply(&update) {
+            if update.is_some_and(|update| !self.mirror.apply(&update)) {
                 self.revisions.set_routed(self.mirror.revision());
             } else if let Err(error) = self.apply().await {
                 watcher.resync(&error);
@@ -274,12 +288,14 @@ impl GatewaySync {
     async fn apply(&mut self) -> Result<(), StoreError> {
         let compiled = compile(&self.mirror);
         let mut rejected = compiled.rejected;
+        self.public_ports.set_routes(&compiled.config);
         self.revisions.add_withdrawal(self.proxy.apply(compiled.config));
         if self.is_retired.load(Ordering::Relaxed) {
             // The successor manages the addresses now.
             self.revisions.set_routed(self.mirror.revision());
             return Ok(());
         }
+        rejected.extend(self.public_ports.sync(&self.proxy, &mut self.inherited));
         self.close_stale_listeners(&compiled.addresses).await?;
         for key in &compiled.addresses {
             if let Err(reason) = self.ensure_bound(key).await? {

@@ -19,11 +19,10 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use synod_routing::{BadRequestError, Http1Inspector, InspectorStatus, WindowCheck};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::ProxyOptions;
-use crate::coalesce::poll_write_coalesced;
+use crate::client_stream::ClientStream;
 use crate::link::{ReaderLink, UpgradeStatus};
 use crate::trailer_writer::poll_drain;
 
@@ -36,7 +35,7 @@ const UPGRADE_BUFFER_MAX: usize = 64 * 1024;
 const LINGER_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct InspectedStream {
-    socket: TcpStream,
+    socket: ClientStream,
     /// Bytes received but not yet passed to hyper. The first `released_len` of them are validated.
     pending: BytesMut,
     released_len: usize,
@@ -83,7 +82,7 @@ struct IdleTimer {
 impl InspectedStream {
     /// Wraps an HTTP/1.1 connection from which `initial_bytes` were already read.
     pub(crate) fn http1(
-        socket: TcpStream,
+        socket: ClientStream,
         initial_bytes: BytesMut,
         link: Arc<ReaderLink>,
         options: &ProxyOptions,
@@ -95,7 +94,7 @@ impl InspectedStream {
 
     /// Wraps an HTTP/2 connection from which `initial_bytes` were already read.
     pub(crate) fn http2(
-        socket: TcpStream,
+        socket: ClientStream,
         mut initial_bytes: BytesMut,
         options: &ProxyOptions,
     ) -> Self {
@@ -113,7 +112,7 @@ impl InspectedStream {
     }
 
     fn new(
-        socket: TcpStream,
+        socket: ClientStream,
         pending: BytesMut,
         link: Arc<ReaderLink>,
         options: &ProxyOptions,
@@ -215,9 +214,10 @@ impl InspectedStream {
     }
 
     /// Returns whether the client has sent only complete requests, and so may still expect
-    /// responses after EOF.
+    /// responses after EOF. During a streamed response, EOF is a disconnect.
     fn may_expect_responses(&self) -> bool {
         match self.stage {
+            _ if self.link.is_streaming() => false,
             ReadStage::Inspect => self.inspector.is_between_requests(),
             ReadStage::AwaitingUpgrade => true,
             ReadStage::InvalidBody(_) | ReadStage::Ended | ReadStage::Passthrough => false,
@@ -368,7 +368,7 @@ impl AsyncWrite for InspectedStream {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let result = match self.poll_interim(cx)? {
-            Poll::Ready(()) => poll_write_coalesced(&mut self.socket, cx, bufs),
+            Poll::Ready(()) => Pin::new(&mut self.socket).poll_write_vectored(cx, bufs),
             Poll::Pending => Poll::Pending,
         };
         self.record_write(cx, bufs.iter().map(|buf| buf.len()).sum(), &result);

@@ -6,21 +6,19 @@
 //! configuration that it started with, and sent on a pooled connection. Bodies are streamed both
 //! ways. Errors are returned as `application/problem+json`, with an error code in `x-synod-cause`.
 //!
-//! Clients use cleartext HTTP/1.1 or HTTP/2, and endpoints use their port's protocol. TCP listeners
-//! relay bytes. [`Gateway`] keeps a proxy in sync with the store.
+//! Clients use HTTP/1.1 or HTTP/2, with TLS on a [`PublicListener`], and endpoints use their port's
+//! protocol. TCP listeners relay bytes. [`Gateway`] keeps a proxy in sync with the store.
 //!
 //! HTTP/2 validation differs from HTTP/1.1. hyper strips a fragment from `:path` before the proxy
 //! could reject it, and resets a malformed stream instead of returning 400. hyper enforces the
 //! header size limit and the proxy the count limit, both with 431. Extended CONNECT (WebSocket over
 //! HTTP/2, RFC 8441) is not supported.
-//!
-//! Not implemented yet: TLS, a timeout for clients that do not read their response, a minimum body
-//! rate, and ejection of failing endpoints (one that refuses a connection is skipped for that
-//! request only).
 
 mod abandoned;
 mod balancer;
+mod client_stream;
 mod coalesce;
+mod connection_limit;
 mod counters;
 mod credentials;
 mod deadline;
@@ -46,6 +44,8 @@ mod pool;
 mod proxy;
 mod proxy_state;
 mod public;
+mod public_client;
+mod public_listener;
 mod rate_limit;
 mod request_body;
 mod request_state;
@@ -58,6 +58,7 @@ mod serve;
 mod snapshot;
 mod spans;
 mod spawner;
+mod tls;
 mod traffic;
 mod trailer_writer;
 mod truncation;
@@ -76,6 +77,7 @@ pub use plane::{
     DataPlaneView, FallbackProxy, RecentTraffic, SLICE_US,
 };
 pub use proxy::{Proxy, ProxyBindError};
+pub use public_listener::{ListenerScheme, PublicListener, PublicListeners};
 pub use spans::RequestSpan;
 pub use synod_routing::{TrustedProxies, TrustedProxiesError};
 pub use traffic::{LATENCY_BOUNDS_US, NO_RESPONSE, RouteStats, TrafficTotals, is_failure};

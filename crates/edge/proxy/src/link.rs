@@ -21,6 +21,8 @@ pub(crate) struct ReaderLink {
     has_signals: AtomicBool,
     started_requests: AtomicU64,
     finished_requests: AtomicU64,
+    /// Whether a response of unknown length is being sent.
+    is_streaming: AtomicBool,
     signals: Mutex<ReaderSignals>,
     pub(crate) interim: InterimQueue,
     pub(crate) trailers: TrailerSlot,
@@ -49,8 +51,17 @@ impl ReaderLink {
         self.started_requests.fetch_add(1, Ordering::Relaxed)
     }
 
+    pub(crate) fn start_streaming(&self) {
+        self.is_streaming.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.is_streaming.load(Ordering::Relaxed)
+    }
+
     /// Records that a request and its response are complete.
     pub(crate) fn finish_request(&self) {
+        self.is_streaming.store(false, Ordering::Relaxed);
         self.finished_requests.fetch_add(1, Ordering::SeqCst);
         if let Some(signals) = self.signals()
             && let Some(reader) = signals.lock().reader_waker.take()

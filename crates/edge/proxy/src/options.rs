@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_routing::{HeadLimits, TrustedProxies};
 
-use crate::{GatewayCredentials, OnFailedConnection};
+use crate::{GatewayCredentials, OnFailedConnection, PublicListeners};
 
 /// The limits and timeouts of a proxy.
 #[derive(Clone, Debug)]
@@ -14,7 +14,7 @@ pub struct ProxyOptions {
     /// Maximum time from the first byte of a request head to its last.
     pub head_timeout: Duration,
     /// A client connection is closed after being idle between requests for one to two times this
-    /// duration.
+    /// duration. A public connection is also closed if its client stalls for this long.
     pub idle_timeout: Duration,
     /// Maximum time without output to a half-closed client before its requests are cancelled. A
     /// fully closed connection looks the same.
@@ -47,6 +47,12 @@ pub struct ProxyOptions {
     pub listen_timeout: Duration,
     /// Peers whose forwarding headers are kept. Those of other peers are replaced.
     pub trusted_proxies: TrustedProxies,
+    /// The listeners that a [`Gateway`](crate::Gateway) opens for declared routes.
+    pub public_listeners: PublicListeners,
+    /// Maximum number of connections on all public listeners. The open file limit may lower it.
+    pub public_connections_max: usize,
+    /// Maximum number of connections, and of requests in flight, from one public client address.
+    pub per_address_max: usize,
     /// Called when a connection or request to an instance fails.
     pub on_failed_connection: Option<OnFailedConnection>,
     /// The initial credentials. [`Proxy::set_credentials`](crate::Proxy::set_credentials) replaces
@@ -74,6 +80,9 @@ impl Default for ProxyOptions {
             held_max: 1024,
             listen_timeout: Duration::from_secs(10),
             trusted_proxies: TrustedProxies::default(),
+            public_listeners: PublicListeners::default(),
+            public_connections_max: 16_384,
+            per_address_max: 256,
             on_failed_connection: None,
             credentials: Arc::default(),
             seed: None,

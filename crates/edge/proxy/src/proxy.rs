@@ -15,6 +15,7 @@ use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::net::TcpListener;
 
+use crate::connection_limit::PublicConnectionLimit;
 use crate::descriptors;
 use crate::downstream::ListenerContext;
 use crate::hold::HoldQueue;
@@ -23,10 +24,11 @@ use crate::proxy_state::ProxyState;
 use crate::serve::serve;
 use crate::snapshot::ConfigSnapshot;
 use crate::spans::SpanRecorder;
+use crate::tls::TlsTerminator;
 use crate::traffic::TrafficCounters;
 use crate::{
-    GatewayCredentials, ListenerCounters, ListenerStats, ProxyOptions, RequestSpan, RouteStats,
-    Withdrawal,
+    GatewayCredentials, ListenerCounters, ListenerStats, ProxyOptions, PublicListener, RequestSpan,
+    RouteStats, Withdrawal,
 };
 
 const ACCEPT_TASK: TaskKind = TaskKind::long_running("proxy-accept").graceful();
@@ -44,7 +46,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// An HTTP and TCP reverse proxy.
 ///
 /// Listeners are bound by name, and the configuration refers to them by the same name. A listener
-/// that is missing from the configuration responds with 404.
+/// that is missing from the configuration responds with 404. A listener is public if its name is
+/// the URL of a [`PublicListener`].
 pub struct Proxy {
     state: Arc<ProxyState>,
     listeners: Mutex<BTreeMap<String, BoundListener>>,
@@ -102,7 +105,11 @@ impl Proxy {
             0,
         ));
         let hold = HoldQueue::new(&options);
+        let tls = TlsTerminator::default();
+        tls.set_certificates(&options.credentials.certificates);
         let state = Arc::new(ProxyState {
+            tls,
+            public_connections: PublicConnectionLimit::new(&options),
             snapshot,
             options,
             hold_queue: hold,
@@ -141,6 +148,9 @@ impl Proxy {
     pub fn set_credentials(&self, credentials: Arc<GatewayCredentials>) {
         let _guard = self.apply_lock.lock();
         let current = self.state.snapshot.load_full();
+        if current.credentials.certificates != credentials.certificates {
+            self.state.tls.set_certificates(&credentials.certificates);
+        }
         if current.credentials != credentials {
             // The endpoints are the same, so nothing is withdrawn.
             drop(self.swap(current.config.clone(), credentials));
@@ -212,7 +222,8 @@ impl Proxy {
         let (tasks, accept_tasks) = (self.tasks.child(), self.accept_tasks.child());
         let context = ListenerContext {
             proxy: self.state.clone(),
-            listener: name.into(),
+            listener: config_name(name).into(),
+            public: PublicListener::parse(name),
             counters: counters.clone(),
             tasks: tasks.clone(),
             accept_tasks: accept_tasks.clone(),
@@ -244,7 +255,8 @@ impl Proxy {
     /// Returns whether the listener is currently configured for HTTP.
     #[must_use]
     pub fn is_http(&self, name: &str) -> bool {
-        matches!(self.state.snapshot.load().config.listener(name), Some(ListenerConfig::Http(_)))
+        let snapshot = self.state.snapshot.load();
+        matches!(snapshot.config.listener(&config_name(name)), Some(ListenerConfig::Http(_)))
     }
 
     /// Duplicates a listener's socket, for passing to another process.
@@ -311,6 +323,11 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.cancel();
     }
+}
+
+/// Returns the name by which the routing configuration refers to a listener.
+pub(crate) fn config_name(listener: &str) -> String {
+    PublicListener::parse(listener).map_or_else(|| listener.to_owned(), |it| it.config_name())
 }
 
 /// Returns a seed derived from the standard library's random hash keys.

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 
 use crate::ProxyOptions;
+use crate::connection_limit::PublicConnectionLimit;
 use crate::hold::HoldQueue;
 use crate::pool::UpstreamPool;
 use crate::snapshot::ConfigSnapshot;
 use crate::spans::SpanRecorder;
+use crate::tls::TlsTerminator;
 use crate::traffic::TrafficCounters;
 
 pub(crate) struct ProxyState {
@@ -19,6 +21,8 @@ pub(crate) struct ProxyState {
     pub(crate) spans: SpanRecorder,
     pub(crate) traffic: TrafficCounters,
     pub(crate) pool: UpstreamPool,
+    pub(crate) tls: TlsTerminator,
+    pub(crate) public_connections: PublicConnectionLimit,
     pub(crate) rng_state: AtomicU64,
 }
 

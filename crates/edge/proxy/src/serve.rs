@@ -1,27 +1,36 @@
 //! Detects the protocol of a client connection and serves its requests.
 
 use std::convert::Infallible;
-use std::pin::pin;
+use std::future::pending;
+use std::io;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use http::header::CONNECTION;
 use http::{HeaderValue, StatusCode};
+use http_body::Body;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use synod_task::Tasks;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::client_stream::{ClientStream, ClientTransport};
 use crate::downstream::{Downstream, ListenerContext};
 use crate::forward::forward;
 use crate::inspected_stream::InspectedStream;
 use crate::pool::{CONNECTION_WINDOW, STREAM_WINDOW};
+use crate::public_client::{MonitoredBody, PublicRequestGuard};
 use crate::reusable_timer::ReusableTimer;
 use crate::spawner::Http2Spawner;
+use crate::tls::TlsSession;
 use crate::trailer_writer::TrailerWriter;
-use crate::tunnel;
+use crate::{public, tunnel};
 
 /// The HTTP/2 client connection preface (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -29,32 +38,36 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADERS_INLINE: usize = 100;
 /// Maximum concurrent requests on a client's HTTP/2 connection.
 const STREAMS_MAX: u32 = 200;
+/// The time allowed for telling a stalled client that its connection closes.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection until it closes, or until the listener shuts down and in-flight requests
 /// finish.
-pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
+pub(crate) async fn serve(context: ListenerContext, socket: TcpStream) {
     let _gauge = context.counters.track_connection();
     // If this fails, the socket is about to fail anyway.
     let _ = socket.set_nodelay(true);
+    let Ok(mut peer) = socket.peer_addr().map(|peer| peer.ip().to_canonical()) else { return };
+    let deadline = Instant::now() + context.proxy.options.head_timeout;
+    let (mut socket, tls) = match open(&context, socket, &mut peer, deadline).await {
+        Ok(opened) => opened,
+        Err(error) => return tracing::debug!(%peer, %error, "refused a connection"),
+    };
     if context.is_tcp() {
+        let ClientTransport::Plain(socket) = &mut socket.transport else { return };
         tokio::select! {
             biased;
             () = context.tasks.cancelled() => {}
-            () = tunnel::relay(&context, socket) => {}
+            () = tunnel::relay(&context, socket, peer) => {}
         }
         return;
     }
-    let Ok(peer) = socket.peer_addr() else { return };
-    let peer = peer.ip().to_canonical();
     let Ok(peer_header) = HeaderValue::try_from(peer.to_string()) else { return };
     let mut initial_bytes = BytesMut::new();
     let is_http2 = tokio::select! {
         biased;
         () = context.tasks.cancelled() => return,
-        is_http2 = tokio::time::timeout(
-            context.proxy.options.head_timeout,
-            detect_http2(&mut socket, &mut initial_bytes),
-        ) => is_http2,
+        is_http2 = timeout_at(deadline, detect_http2(&mut socket, &mut initial_bytes)) => is_http2,
     };
     let mut downstream = Downstream {
         is_trusted: context.proxy.options.trusted_proxies.contains(peer),
@@ -63,8 +76,9 @@ pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
         counters: context.counters,
         peer,
         peer_header,
-        is_public: false,
-        tls: None,
+        is_public: context.public.is_some(),
+        client: socket.client.clone(),
+        tls,
         timer: ReusableTimer::default(),
         link: None,
         tunnels: context.tasks.clone(),
@@ -84,8 +98,29 @@ pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
     }
 }
 
+/// Performs the handshakes of a public listener. Other listeners have none.
+async fn open(
+    context: &ListenerContext,
+    socket: TcpStream,
+    peer: &mut IpAddr,
+    deadline: Instant,
+) -> io::Result<(ClientStream, Option<TlsSession>)> {
+    let Some(listener) = context.public else {
+        return Ok((
+            ClientStream { transport: ClientTransport::Plain(socket), client: None },
+            None,
+        ));
+    };
+    let opened = Box::pin(public::open(&context.proxy, listener, socket, peer));
+    tokio::select! {
+        biased;
+        () = context.tasks.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
+        opened = timeout_at(deadline, opened) => opened?,
+    }
+}
+
 /// Reads enough to return whether the client uses HTTP/2. Returns `None` if it disconnects first.
-async fn detect_http2(socket: &mut TcpStream, initial_bytes: &mut BytesMut) -> Option<bool> {
+async fn detect_http2(socket: &mut ClientStream, initial_bytes: &mut BytesMut) -> Option<bool> {
     loop {
         if socket.read_buf(initial_bytes).await.ok()? == 0 {
             return None;
@@ -104,7 +139,7 @@ async fn serve_http1(
     downstream: Downstream,
     tasks: Tasks,
     accept_tasks: Tasks,
-    socket: TcpStream,
+    socket: ClientStream,
     initial_bytes: BytesMut,
 ) {
     let link = downstream.link.clone().unwrap_or_default();
@@ -112,18 +147,24 @@ async fn serve_http1(
     let trailers = link.trailers.clone();
     let io =
         TrailerWriter::new(InspectedStream::http1(socket, initial_bytes, link, &options), trailers);
+    let stalled = wait_for_stall(&downstream);
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {
         let (downstream, accept_tasks) = (downstream.clone(), accept_tasks.clone());
         // Boxed, because hyper keeps this future's memory while the connection is idle.
         Box::pin(async move {
+            let guard = downstream.client.clone().map(PublicRequestGuard::new);
+            let link = downstream.link.clone();
             let mut response = forward(downstream, request).await;
+            if let (Some(link), None) = (link, response.body().size_hint().exact()) {
+                link.start_streaming();
+            }
             // Announce the close, so that the client does not send another request that could be
             // lost.
             if accept_tasks.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, Infallible>(response.map(|body| MonitoredBody::new(body, guard)))
         })
     });
     let mut builder = http1::Builder::new();
@@ -133,28 +174,27 @@ async fn serve_http1(
         builder.max_headers(options.limits.headers_max);
     }
     let connection = builder.serve_connection(TokioIo::new(io), service).with_upgrades();
-    let mut connection = pin!(connection);
-    tokio::select! {
-        biased;
-        result = connection.as_mut() => return log_connection_error(result),
-        () = tasks.cancelled() => connection.as_mut().graceful_shutdown(),
-    }
-    log_connection_error(connection.await);
+    drive(pin!(connection), |it| it.graceful_shutdown(), &tasks, stalled).await;
 }
 
 async fn serve_http2(
     downstream: Downstream,
     accept_tasks: Tasks,
-    socket: TcpStream,
+    socket: ClientStream,
     initial_bytes: BytesMut,
 ) {
     let options = downstream.proxy.options.clone();
     let io = InspectedStream::http2(socket, initial_bytes, &options);
     let executor = Http2Spawner::new(downstream.tunnels.clone());
+    let stalled = wait_for_stall(&downstream);
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {
         let downstream = downstream.clone();
-        async move { Ok::<_, Infallible>(forward(downstream, request).await) }
+        async move {
+            let guard = downstream.client.clone().map(PublicRequestGuard::new);
+            let response = forward(downstream, request).await;
+            Ok::<_, Infallible>(response.map(|body| MonitoredBody::new(body, guard)))
+        }
     });
     let head_size = u32::try_from(options.limits.head_size_max).unwrap_or(u32::MAX);
     let connection = http2::Builder::new(executor)
@@ -167,13 +207,40 @@ async fn serve_http2(
         .max_local_error_reset_streams(1024)
         .keep_alive_interval(options.idle_timeout)
         .serve_connection(TokioIo::new(io), service);
-    let mut connection = pin!(connection);
-    tokio::select! {
-        biased;
-        result = connection.as_mut() => return log_connection_error(result),
-        () = accept_tasks.cancelled() => connection.as_mut().graceful_shutdown(),
+    drive(pin!(connection), |it| it.graceful_shutdown(), &accept_tasks, stalled).await;
+}
+
+/// Completes when a public client has been idle or too slow for too long.
+fn wait_for_stall(downstream: &Downstream) -> impl Future<Output = ()> + use<> {
+    let (client, timeout) = (downstream.client.clone(), downstream.proxy.options.idle_timeout);
+    async move {
+        match client {
+            Some(client) => client.stalled(timeout).await,
+            None => pending().await,
+        }
     }
-    log_connection_error(connection.await);
+}
+
+/// Runs a connection to its end. Cancelling `tasks` lets its requests finish, but a stall does not.
+async fn drive<C: Future<Output = hyper::Result<()>>>(
+    mut connection: Pin<&mut C>,
+    shut_down: fn(Pin<&mut C>),
+    tasks: &Tasks,
+    stalled: impl Future<Output = ()>,
+) {
+    let (mut stalled, mut is_closing) = (pin!(stalled), false);
+    loop {
+        tokio::select! {
+            biased;
+            // First, so that a busy connection cannot use up the task's budget before the timer.
+            () = &mut stalled => break,
+            result = connection.as_mut() => return log_connection_error(result),
+            () = tasks.cancelled(), if !is_closing => is_closing = true,
+        }
+        shut_down(connection.as_mut());
+    }
+    shut_down(connection.as_mut());
+    let _ = timeout(CLOSE_TIMEOUT, connection).await;
 }
 
 fn log_connection_error(result: hyper::Result<()>) {

@@ -1,8 +1,10 @@
 //! Relays raw bytes for upgraded connections and TCP listeners.
 
+use std::net::IpAddr;
+
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use synod_routing::{ClusterIndex, ListenerConfig};
+use synod_routing::{ClusterIndex, ListenerConfig, TcpRoute};
 use synod_task::{TaskKind, Tasks};
 use tokio::io::{Interest, Ready, copy_bidirectional};
 use tokio::net::TcpStream;
@@ -31,12 +33,16 @@ pub(crate) fn spawn(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, gauge
 /// Relays between a TCP client and an endpoint. The client waits while the only instance is
 /// replaced. If no endpoint is available, the connection is closed, since TCP has no error
 /// response.
-pub(crate) async fn relay(context: &ListenerContext, mut client: TcpStream) {
-    let Some(mut endpoint) = connect_any(context, &client).await else { return };
-    let _ = copy_bidirectional(&mut client, &mut endpoint).await;
+pub(crate) async fn relay(context: &ListenerContext, client: &mut TcpStream, peer: IpAddr) {
+    let Some(mut endpoint) = connect_any(context, client, peer).await else { return };
+    let _ = copy_bidirectional(client, &mut endpoint).await;
 }
 
-async fn connect_any(context: &ListenerContext, client: &TcpStream) -> Option<TcpStream> {
+async fn connect_any(
+    context: &ListenerContext,
+    client: &TcpStream,
+    peer: IpAddr,
+) -> Option<TcpStream> {
     let proxy = &context.proxy;
     let mut waiter = proxy.hold_queue.waiter(&context.tasks);
     loop {
@@ -45,6 +51,10 @@ async fn connect_any(context: &ListenerContext, client: &TcpStream) -> Option<Tc
         else {
             return None;
         };
+        if snapshot.config.tcp_route(&context.listener).is_some_and(|route| !admits(route, peer)) {
+            tracing::debug!(%peer, "the route does not allow the client's address");
+            return None;
+        }
         let AttemptError { cause, retry } =
             match try_endpoints(&snapshot, cluster, &proxy.options, &waiter).await {
                 Ok(endpoint) => return Some(endpoint),
@@ -58,6 +68,16 @@ async fn connect_any(context: &ListenerContext, client: &TcpStream) -> Option<Tc
             return None;
         }
     }
+}
+
+/// Applies the route's address lists. An invalid list admits nobody.
+fn admits(route: &TcpRoute, peer: IpAddr) -> bool {
+    let policies = &route.spec.policies;
+    let has = |list: &[String]| {
+        Some(list.join(",").parse::<crate::TrustedProxies>().ok()?.contains(peer))
+    };
+    has(&policies.deny) == Some(false)
+        && (policies.allow.is_empty() || has(&policies.allow) == Some(true))
 }
 
 /// Returns whether a held client has closed its side. Clients that time out keep reconnecting, and

@@ -1,11 +1,52 @@
-//! Loopback TCP ports.
+//! TCP ports.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::iter::once;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::time::Duration;
+
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
 use crate::process;
+
+const BACKLOG: i32 = 4096;
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+
+/// Listens for clients on other machines. An IPv6 address does not cover IPv4, whatever the system's
+/// default. Accepted connections inherit TCP keepalive, which detects clients that have vanished.
+///
+/// # Errors
+/// Fails if the address is in use, privileged or not local.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+    let socket = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    if address.is_ipv6() {
+        sockopt::set_ipv6_v6only(&socket, true)?;
+    }
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    sockopt::set_socket_keepalive(&socket, true)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+    net::bind(&socket, &address)?;
+    net::listen(&socket, BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Keeps child processes from inheriting the right to bind privileged ports. Applies to this thread
+/// and to those that it starts later.
+///
+/// # Errors
+/// Fails if a security policy forbids the change.
+pub fn withhold_bind_capability() -> io::Result<()> {
+    let mut sets = capabilities(None)?;
+    if sets.inheritable.contains(CapabilitySet::NET_BIND_SERVICE) {
+        // The kernel then removes it from the ambient set too.
+        sets.inheritable.remove(CapabilitySet::NET_BIND_SERVICE);
+        set_capabilities(None, sets)?;
+    }
+    Ok(())
+}
 
 /// Returns a loopback port that is free now. The port is not reserved, but the kernel is unlikely
 /// to reuse it soon.

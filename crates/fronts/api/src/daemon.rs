@@ -14,6 +14,9 @@ pub struct DaemonInfo {
     pub node: String,
     /// The gateway's port.
     pub gateway_port: u16,
+    /// The gateway's public listeners, such as `https://0.0.0.0:443`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateway_listen: Vec<String>,
     /// The port of the admin API, if it has one.
     pub api_port: Option<u16>,
     /// The start time, in milliseconds since the Unix epoch.

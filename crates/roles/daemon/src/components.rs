@@ -10,7 +10,7 @@ use synod_agent::{
     Agent, AgentOptions, GatewayProgress, ProbeRegistry, UsageReader, report_lost_instances,
 };
 use synod_api::{DaemonInfo, RejectedObject};
-use synod_certificates::{AcmeSettings, Certificates};
+use synod_certificates::Certificates;
 use synod_console::Console;
 use synod_controller::ControlKeyspace;
 use synod_datadir::{DataDir, pending_down};
@@ -31,8 +31,9 @@ use synod_task::{TaskKind, Tasks};
 use synod_telemetry::Telemetry;
 
 use crate::app_server::{AppRuntime, AppServer};
-use crate::data_plane::DataPlaneHandle;
+use crate::data_plane::{DataPlaneHandle, GatewayExposure};
 use crate::options::DaemonOptions;
+use crate::public_settings::PublicSettings;
 use crate::store_handle::StoreHandle;
 use crate::values::StoredValues;
 use crate::{console, events, measurements, otlp_backend, slow_writes, timeline, trusted_proxies};
@@ -70,6 +71,7 @@ impl DaemonComponents {
         let failure_probes = probes.clone();
         let on_failure =
             move |failed: FailedConnection<'_>| failure_probes.request_probe(failed.instance);
+        let PublicSettings { listeners, acme } = PublicSettings::load(data_dir, options)?;
         let trusted_proxies =
             trusted_proxies::choose(data_dir, options.trusted_proxies.as_deref())?;
         // Open telemetry first, because the data plane sends spans as soon as it connects.
@@ -84,7 +86,6 @@ impl DaemonComponents {
         });
         let keyspace = ControlKeyspace::new(Arc::clone(store));
         let secrets = SecretStore::new(keyspace.clone(), data_dir.path());
-        let acme = AcmeSettings::default();
         let certificates = Certificates::new(keyspace.clone(), secrets.clone(), acme);
         let run = certificates.run(node, tasks.child());
         tasks.spawn(TaskKind::long_running("certificates").graceful(), run);
@@ -93,7 +94,7 @@ impl DaemonComponents {
             data_dir,
             options,
             store_handle,
-            &trusted_proxies,
+            &GatewayExposure { listeners, trusted_proxies },
             view,
             &metrics,
             &tasks,
@@ -104,7 +105,7 @@ impl DaemonComponents {
             None => None,
         };
         let api_address = api_tcp.as_ref().and_then(FrontListener::address);
-        let info = daemon_info(node, data_plane.port(), api_address.map(|address| address.port()));
+        let info = daemon_info(node, &data_plane, api_address.map(|address| address.port()));
 
         pending_down::apply(data_dir, &Jobs::new(Arc::clone(store))).await?;
         if let Err(error) = report_lost_instances(Arc::clone(store), node, data_dir.path()).await {
@@ -343,12 +344,13 @@ fn load_or_create_token(data_dir: &DataDir) -> Result<AdminToken> {
     })
 }
 
-fn daemon_info(node: &str, gateway_port: u16, api_port: Option<u16>) -> DaemonInfo {
+fn daemon_info(node: &str, data_plane: &DataPlaneHandle, api_port: Option<u16>) -> DaemonInfo {
     DaemonInfo {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: process::id(),
         node: node.to_owned(),
-        gateway_port,
+        gateway_port: data_plane.port(),
+        gateway_listen: data_plane.public_listeners().to_vec(),
         api_port,
         started_ms: now_ms(),
     }

@@ -18,7 +18,8 @@ use synod_agent::{SystemProcess, offline};
 use synod_base::Backoff;
 use synod_datadir::DataDir;
 use synod_proxy::{
-    ControlConnection, DataPlaneSetup, DataPlaneView, ProxyBindError, TrustedProxies,
+    ControlConnection, DataPlaneSetup, DataPlaneView, ProxyBindError, PublicListeners,
+    TrustedProxies,
 };
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Consistency, KeyRange, RangeRequest, Revision, SYNOD, Store};
@@ -26,11 +27,11 @@ use synod_sys::process::Process;
 use synod_task::{TaskKind, Tasks};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::app_server;
 use crate::gateway_port::PortChoice;
 use crate::gateway_store::GatewayStore;
 use crate::options::DaemonOptions;
 use crate::store_handle::StoreHandle;
+use crate::{app_server, public_settings};
 
 const SUPERVISOR_TASK: TaskKind = TaskKind::transient("data-plane-keeper");
 const CONTROL_TASK: TaskKind = TaskKind::long_running("data-plane").graceful();
@@ -58,10 +59,17 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(5);
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The ways in which other machines reach the gateway.
+pub struct GatewayExposure {
+    pub listeners: PublicListeners,
+    pub trusted_proxies: TrustedProxies,
+}
+
 /// The daemon's handle to its data plane.
 pub struct DataPlaneHandle {
     view: Arc<DataPlaneView>,
     port: u16,
+    public_listeners: Vec<String>,
     dirs: GenerationDirs,
     tasks: Tasks,
 }
@@ -79,7 +87,7 @@ impl DataPlaneHandle {
         data_dir: &DataDir,
         options: &DaemonOptions,
         adopted: &StoreHandle,
-        trusted_proxies: &TrustedProxies,
+        exposure: &GatewayExposure,
         view: DataPlaneView,
         metrics: &ConnectionMetrics,
         tasks: &Tasks,
@@ -90,7 +98,11 @@ impl DataPlaneHandle {
         let mut running = dirs.adopt_newest(&view).await?;
         app_server::bind(data_dir, &view)?;
         let previous = view.gateway_address();
+        // These come first, so that the loopback listener's default port yields to them.
+        let public_listeners =
+            view.update_listeners(|sockets| public_settings::listen(&exposure.listeners, sockets))?;
         let (port, port_changed) = listen(data_dir, options, &view)?;
+        public_settings::save(data_dir, options)?;
 
         let store_socket = dirs.directory.join("store.sock");
         self::store_listener(&store_socket, adopted, &tasks).await?.start(metrics, &tasks);
@@ -99,7 +111,8 @@ impl DataPlaneHandle {
             node: adopted.node.clone(),
             store: store_socket,
             cluster: adopted.cluster.status().await?.cluster.to_string(),
-            trusted_proxies: trusted_proxies.to_string(),
+            trusted_proxies: exposure.trusted_proxies.to_string(),
+            public_listeners: public_listeners.clone(),
         };
         // After a restore from an older backup, the data plane would wait for a revision that the
         // store does not have, so replace it.
@@ -136,12 +149,17 @@ impl DataPlaneHandle {
             // Wait for the old port, since the user may move the gateway back immediately.
             let _ = timeout(PORT_RELEASE_TIMEOUT, wait_for_free_port(old_address)).await;
         }
-        Ok(Self { view, port, dirs, tasks })
+        Ok(Self { view, port, public_listeners, dirs, tasks })
     }
 
     /// Returns the gateway's port.
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    /// Returns the URLs of the public listeners, with their bound ports.
+    pub fn public_listeners(&self) -> &[String] {
+        &self.public_listeners
     }
 
     pub fn view(&self) -> &Arc<DataPlaneView> {

@@ -19,6 +19,7 @@ mod measurements;
 mod member_tracker;
 mod options;
 mod otlp_backend;
+mod public_settings;
 pub mod settings;
 mod slow_writes;
 pub mod store_handle;
@@ -58,6 +59,10 @@ pub fn run(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
 
 fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
     synod_sys::signal::ignore_write_signals();
+    // This must precede the first thread.
+    if let Err(error) = synod_sys::port::withhold_bind_capability() {
+        tracing::warn!(%error, "services may inherit the right to bind privileged ports");
+    }
     // A low open file limit is not fatal.
     if let Err(error) = synod_sys::limit::raise_open_files() {
         tracing::warn!(%error, "failed to raise the open file limit");

@@ -10,6 +10,10 @@ use synod_operation::{Failure, FailureKind};
 pub struct DaemonOptions {
     pub gateway_port: Option<u16>,
     pub trusted_proxies: Option<String>,
+    pub gateway_listen: Option<String>,
+    pub acme_directory: Option<String>,
+    pub acme_email: Option<String>,
+    pub acme_ca: Option<String>,
     pub api_port: Option<u16>,
     pub flight_recorder: Option<String>,
     pub otlp_endpoint: Option<String>,
@@ -27,6 +31,10 @@ impl DaemonOptions {
         Ok(Self {
             gateway_port: port("SYNOD_GATEWAY_PORT")?,
             trusted_proxies: env_var("SYNOD_TRUSTED_PROXIES")?,
+            gateway_listen: env_var("SYNOD_GATEWAY_LISTEN")?,
+            acme_directory: env_var("SYNOD_ACME_DIRECTORY")?,
+            acme_email: env_var("SYNOD_ACME_EMAIL")?,
+            acme_ca: env_var("SYNOD_ACME_CA")?,
             api_port: port("SYNOD_API_PORT")?,
             flight_recorder: env_var("SYNOD_FLIGHT_RECORDER")?,
             otlp_endpoint: env_var("SYNOD_OTLP_ENDPOINT")?,

@@ -6,9 +6,11 @@ use anyhow::Result;
 use serde_json::Value;
 use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
+use synod_proxy::PublicListener;
 
 use crate::gateway_port::PortChoice;
 use crate::options::DaemonOptions;
+use crate::public_settings::PublicSettings;
 use crate::{flight_recorder, otlp_backend, trusted_proxies};
 
 /// Fails if a new daemon would reject the environment's settings. `health` comes from the running
@@ -27,7 +29,11 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
         );
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
+    let public = PublicSettings::load(data_dir, &options)?;
     let Some(health) = health else { return Ok(()) };
+    let current = health["gateway_listen"].as_array().into_iter().flatten();
+    let current: Vec<_> = current.filter_map(|url| PublicListener::parse(url.as_str()?)).collect();
+    public.probe(&current)?;
     let port = |port: &Value| port.as_u64().and_then(|port| u16::try_from(port).ok());
     PortChoice::new(data_dir, options.gateway_port, port(&health["gateway_port"]))?;
     // The first release does not report `api_port`.

@@ -16,6 +16,25 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "ADDRESS[/BITS],...", env = "SYNOD_TRUSTED_PROXIES")]
     trusted_proxies: Option<String>,
 
+    /// Serve declared routes at these addresses, such as http://0.0.0.0:80,https://0.0.0.0:443;
+    /// empty for none [default: the previous daemon's list]
+    #[arg(long, value_name = "URL,...", env = "SYNOD_GATEWAY_LISTEN")]
+    gateway_listen: Option<String>,
+
+    /// Order certificates from this ACME directory; empty for Let's Encrypt [default: the previous
+    /// daemon's directory]
+    #[arg(long, value_name = "URL", env = "SYNOD_ACME_DIRECTORY")]
+    acme_directory: Option<String>,
+
+    /// The contact address of the ACME account [default: the previous daemon's address]
+    #[arg(long, value_name = "EMAIL", env = "SYNOD_ACME_EMAIL")]
+    acme_email: Option<String>,
+
+    /// Trust these PEM roots for the ACME directory; empty for the system's [default: the previous
+    /// daemon's file]
+    #[arg(long, value_name = "FILE", env = "SYNOD_ACME_CA")]
+    acme_ca: Option<String>,
+
     /// Also serve the admin API on this loopback port; 0 picks a free port. Clients authenticate
     /// with the token in the data directory's api.token
     #[arg(long, value_name = "PORT", env = "SYNOD_API_PORT")]
@@ -49,6 +68,10 @@ impl From<RunArgs> for DaemonOptions {
         Self {
             gateway_port: args.gateway_port,
             trusted_proxies: args.trusted_proxies,
+            gateway_listen: args.gateway_listen,
+            acme_directory: args.acme_directory,
+            acme_email: args.acme_email,
+            acme_ca: args.acme_ca,
             api_port: args.api_port,
             flight_recorder: args.flight_recorder,
             otlp_endpoint: args.otlp_endpoint,

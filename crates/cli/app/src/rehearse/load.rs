@@ -104,6 +104,7 @@ impl SeedRun<'_> {
             // Point the load's own `synod` commands at the copy.
             .env("SYNOD_DATA_DIR", session.data_dir.path())
             .env("SYNOD_GATEWAY_PORT", "0")
+            .env_remove("SYNOD_GATEWAY_LISTEN")
             .env_remove("SYNOD_ENDPOINT")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

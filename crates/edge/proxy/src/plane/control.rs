@@ -168,15 +168,20 @@ impl DataPlaneView {
         self.rejected.lock().clone()
     }
 
-    /// Returns the address of the public listener, if there is one.
+    /// Returns the address of the loopback listener, if there is one.
     #[must_use]
     pub fn gateway_address(&self) -> Option<SocketAddr> {
         self.listeners.lock().get(GATEWAY).and_then(|socket| socket.local_addr().ok())
     }
 
-    /// Sets the public listener for the next data plane.
+    /// Sets the loopback listener for the next data plane.
     pub fn set_gateway_listener(&self, socket: TcpListener) {
         self.listeners.lock().insert(GATEWAY.to_owned(), socket);
+    }
+
+    /// Edits the listeners for the next data plane.
+    pub fn update_listeners<T>(&self, update: impl FnOnce(&mut InheritedListeners) -> T) -> T {
+        update(&mut self.listeners.lock())
     }
 
     /// Sets the daemon's own listener. The data plane keeps a copy, so that connections wait in its
@@ -592,6 +597,7 @@ os.kill(os.getpid(), signal.SIGSTOP)
             store: socket,
             cluster: String::new(),
             trusted_proxies: String::new(),
+            public_listeners: Vec::new(),
         };
         let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
         let error = control.start(setup, &view).await.expect_err("start should time out");

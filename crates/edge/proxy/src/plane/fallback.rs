@@ -9,6 +9,7 @@ use synod_routing::{
 };
 use synod_task::Tasks;
 
+use crate::proxy::config_name;
 use crate::{InheritedListeners, Proxy, ProxyOptions};
 
 /// Responds to every request with 503 and a reason, and closes non-HTTP connections, until dropped.
@@ -30,7 +31,7 @@ impl FallbackProxy {
                 true => ListenerConfig::Tcp(empty_cluster),
                 false => ListenerConfig::Http(RouteTable::new([catch_all_route(empty_cluster)])),
             };
-            (name.clone(), listener)
+            (config_name(name), listener)
         };
         let entries: BTreeMap<_, _> = listeners.keys().map(entry).collect();
         let cluster = UpstreamCluster {

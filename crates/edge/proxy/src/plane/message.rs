@@ -23,6 +23,9 @@ pub struct DataPlaneSetup {
     pub cluster: String,
     /// The trusted proxies, as a comma-separated list.
     pub trusted_proxies: String,
+    /// The URLs of the public listeners, with their bound ports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub public_listeners: Vec<String>,
 }
 
 /// A command from the daemon.

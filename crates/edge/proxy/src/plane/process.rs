@@ -319,6 +319,8 @@ impl DataPlane {
         let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let mut options = GatewayOptions::new(&*setup.node, any_port);
         options.proxy.trusted_proxies = setup.trusted_proxies.parse().unwrap_or_default();
+        options.proxy.public_listeners =
+            setup.public_listeners.join(",").parse().unwrap_or_default();
         let failure_tx = self.failure_channel.0.clone();
         let on_failure = move |failure: FailedConnection<'_>| {
             // A dropped report is harmless, because a failing instance is reported again.

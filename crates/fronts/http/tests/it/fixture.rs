@@ -98,6 +98,7 @@ impl ApiFixture {
                 pid: 4711,
                 node: node.into(),
                 gateway_port: 8080,
+                gateway_listen: Vec::new(),
                 api_port: None,
                 started_ms: 1,
             },
