@@ -25,10 +25,11 @@ fn desired(status: &Value, service: &str) -> Value {
 async fn plan_previews_apply() {
     let fixture = ApiFixture::new().await;
     let body = json!({ "app": shop(), "builds": {}, "orphan_after_ms": null, "force": false });
-    let planned = fixture.post("/v1/plan", &body).await.json();
+    let mut planned = fixture.post("/v1/plan", &body).await.json();
     let create = |name: &str| (name.to_owned(), "create".to_owned());
     assert_eq!(actions(&planned), [create("stock"), create("web"), create("main")]);
     fixture.get("/v1/apps/shop").await.problem(404, "app-not-found");
+    planned["release"] = json!(1);
     assert_eq!(fixture.post("/v1/apply", &body).await.json(), planned);
     let status = fixture.get("/v1/apps/shop").await.json();
     assert_eq!((&status["app"], &status["path"]), (&json!("shop"), &json!("/srv/shop/app.toml")));

@@ -104,10 +104,10 @@ async fn apps(checker: &mut ContractChecker<'_>) {
     }
     checker.call("GET /apps/nothing", 404).await;
     for path in ["", "/1", "/1/diff?from=1"] {
-        checker.call(&format!("GET /apps/shop/releases{path}"), 200).await;
+        checker.call(&format!("GET /apps/bank/releases{path}"), 200).await;
     }
-    checker.call("GET /apps/shop/releases/99", 404).await;
-    checker.send("POST /apps/shop/rollback", json!({ "release": 1, "plan": true }), 200).await;
+    checker.call("GET /apps/bank/releases/99", 404).await;
+    checker.send("POST /apps/bank/rollback", json!({ "release": 1, "plan": true }), 200).await;
     let mut changed = checker.call("GET /apps/bank/manifest", 200).await;
     changed["app"]["services"]["list"]["instances"] = json!(2);
     checker.send("POST /plan", changed, 200).await;

@@ -96,6 +96,11 @@ async fn responses_match_first_release() {
         assert_eq!(json!(response.status.as_u16()).to_string(), words[2], "{request}");
         let read = |bytes: &[u8]| without_revision(serde_json::from_slice(bytes).expect("JSON"));
         let actual = without_text(without_retries(read(&response.body)));
-        assert_eq!(actual, without_text(read(expected.as_bytes())), "{request}");
+        let mut expected = without_text(read(expected.as_bytes()));
+        if words[1] == "/v1/apply" {
+            // An added field. The app's state before this apply becomes release 1.
+            expected["release"] = json!(2);
+        }
+        assert_eq!(actual, expected, "{request}");
     }
 }

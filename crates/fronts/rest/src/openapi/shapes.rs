@@ -31,6 +31,9 @@ pub struct ProblemSchema {
     /// The oldest retained position.
     #[serde(skip_serializing_if = "Option::is_none")]
     oldest: Option<u64>,
+    /// The configuration's current version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
 }
 
 /// A page of a stream.

@@ -55,7 +55,7 @@ async fn refused_undo_waits_for_decision() {
     let view = app.show(&id).await;
     let reason = "undoing pay was refused, and waits for a decision: answered 409: no such charge";
     assert_eq!(view["steps"][1]["undo_action"], "call payment:/refunds");
-    assert_eq!(view["steps"][0].get("undo_action"), None);
+    assert_eq!(view["steps"][2].get("undo_action"), None);
     assert_eq!((&view["state"], &view["why"]), (&json!("stuck"), &json!(reason)));
     let input = Some(RawValue::from_string("2".into()).unwrap());
     app.decide(&id, DecisionRequest::Retry { step: None, input }).await.unwrap();
