@@ -2,6 +2,7 @@
 
 mod aggregate;
 mod balancer;
+mod call_limits;
 mod retry;
 mod timeout_header;
 
@@ -10,5 +11,6 @@ pub use aggregate::{
     failed_part_status,
 };
 pub use balancer::{AttemptOutcome, AttemptTicket, HealthBalancer};
+pub use call_limits::{CallLimits, grpc_as_http_status};
 pub use retry::{RetryBudget, retry_delay};
 pub use timeout_header::{format_grpc_timeout, parse_grpc_timeout, parse_timeout_ms};

@@ -10,7 +10,7 @@ use crate::request_state::RequestState;
 use crate::spans::SLOW_THRESHOLD;
 
 /// The status that nginx logs when the client disconnects.
-const CLIENT_CLOSED_REQUEST: u16 = 499;
+pub(crate) const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// A request whose client disconnected before the response started.
 pub(crate) struct AbandonedRequest<'a> {

@@ -9,7 +9,7 @@ use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use synod_routing::{ErrorCause, has_grpc_trailers, is_endless, is_stream};
+use synod_routing::{ErrorCause, RouteTimeout, has_grpc_trailers, is_endless, is_grpc, is_stream};
 use tokio::time::Instant;
 
 use crate::abandoned::AbandonedRequest;
@@ -20,14 +20,13 @@ use crate::index_page;
 use crate::link::UpgradeStatus;
 use crate::outbound::{OutboundRequest, is_unsized};
 use crate::request_state::RequestState;
+use crate::resilience::GRPC_TIMEOUT;
 use crate::response_body::{ActiveRequestGuard, ProxyResponseBody, ResponseContent, UpstreamBody};
 use crate::route_match::RouteMatch;
 use crate::sanitize::{SanitizedRequest, sanitize, strip_response};
 use crate::spans::{RequestInfo, SpanOutcome};
 use crate::truncation::TruncationReporter;
 use crate::tunnel;
-
-const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 pub(crate) async fn forward(
     downstream: Arc<Downstream>,
@@ -183,11 +182,13 @@ async fn handle(
     state.may_idle = is_stream && !parts.headers.contains_key(GRPC_TIMEOUT);
     let progress = state.progress.clone();
     let timeout = route.timeout.filter(|_| !is_stream);
-    let deadline =
-        timeout.and_then(|timeout| RequestDeadline::new(timeout, info.started_at, &progress));
     let accepts_trailers = parts.headers.contains_key(header::TE);
     let method = parts.method.clone();
     let mut outbound = OutboundRequest::new(parts, host, state, downstream, upgrade.is_some());
+    let call_deadline = outbound.start_call(route, info.started_at, timeout);
+    let timeout = call_deadline.map(RouteTimeout::Total).or(timeout);
+    let deadline =
+        timeout.and_then(|timeout| RequestDeadline::new(timeout, info.started_at, &progress));
 
     let result = {
         let exchange = pin!(outbound.exchange(route, downstream));
@@ -203,7 +204,11 @@ async fn handle(
         // A request that timed out while held reports the cause of the hold, since no endpoint was
         // slow.
         let Some(hold_cause) = outbound.state.hold_cause.take() else {
-            return Err(ErrorCause::Timeout { service: route.service().to_owned(), after });
+            let service = route.service().to_owned();
+            return Err(match call_deadline {
+                Some(_) => ErrorCause::DeadlineExceeded { service, after },
+                None => ErrorCause::Timeout { service, after },
+            });
         };
         outbound.state.attempts.hold_time = after;
         Err(hold_cause)
@@ -224,8 +229,10 @@ async fn handle(
         // The response came early, so the rest of the request body may never be read.
         parts.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    let deadline = deadline.filter(|_| !has_stream_type(&parts.headers, &header::CONTENT_TYPE));
     let content_type = parts.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let has_grpc_deadline = call_deadline.is_some() && content_type.is_some_and(is_grpc);
+    let deadline = deadline
+        .filter(|_| has_grpc_deadline || !has_stream_type(&parts.headers, &header::CONTENT_TYPE));
     let is_endless = content_type.is_some_and(|media_type| is_endless(method.as_str(), media_type));
     let drain_timer = is_endless.then(|| lease.drain_timer());
     let has_grpc_trailers =
@@ -245,7 +252,13 @@ async fn handle(
 /// instance, if the `last` one would imply that the request was never sent.
 fn reported_cause(last: ErrorCause, interrupted: Option<Box<ErrorCause>>) -> ErrorCause {
     match (&last, interrupted) {
-        (ErrorCause::Timeout { .. } | ErrorCause::UpstreamFailed { .. }, _) | (_, None) => last,
+        (
+            ErrorCause::DeadlineExceeded { .. }
+            | ErrorCause::Timeout { .. }
+            | ErrorCause::UpstreamFailed { .. },
+            _,
+        )
+        | (_, None) => last,
         (_, Some(earlier)) => *earlier,
     }
 }

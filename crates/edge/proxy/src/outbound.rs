@@ -1,5 +1,7 @@
 //! Sends a request to an endpoint, and retries or holds it when that is safe.
 
+mod resilient;
+
 use http::header::{self, HeaderValue};
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
@@ -9,15 +11,21 @@ use hyper::body::Incoming;
 use synod_routing::{BadRequestError, ErrorCause, UpstreamProtocol};
 use tokio::time::Instant;
 
+use crate::ListenerCounters;
 use crate::balancer::PickedEndpoint;
 use crate::downstream::Downstream;
 use crate::expect_continue::forward_interim_responses;
 use crate::hold::{AttemptError, HoldWaiter, RetryWindow, take_hold_timeout};
-use crate::pool::{CheckoutError, ConnectionLease, ReusePolicy};
+use crate::pool::{CheckoutError, ConnectionLease, PermitShare, ReusePolicy};
+use crate::proxy_state::ProxyState;
 use crate::request_body::{BodyReplay, RequestBody};
 use crate::request_state::RequestState;
+use crate::resilience::ResilientCall;
 use crate::route_match::RouteMatch;
 use crate::sanitize::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
+
+/// A response, and the connection that carries its body.
+pub(crate) type UpstreamResponse = (Response<Incoming>, ConnectionLease);
 
 /// An upstream request, retained so that it can be retried when that is safe.
 pub(crate) struct OutboundRequest<'a> {
@@ -32,6 +40,11 @@ pub(crate) struct OutboundRequest<'a> {
     /// The body sent so far, in case the endpoint reports the request as unprocessed.
     replay: Option<BodyReplay>,
     reuse: ReusePolicy,
+    share: PermitShare,
+    /// Set if the route or service has resilience settings.
+    call: Option<Box<ResilientCall>>,
+    /// Whether the `retry` setting applies to this request.
+    has_retry_policy: bool,
     /// The failure of an attempt that was retried although an instance may have received it.
     pub(crate) interrupted: Option<Box<ErrorCause>>,
 }
@@ -57,16 +70,37 @@ impl<'a> OutboundRequest<'a> {
         let is_retryable = state.progress.is_empty() && !is_upgrade && parts.method.is_safe();
         let reuse = if is_retryable { ReusePolicy::Any } else { ReusePolicy::Probed };
         let Parts { method, uri, .. } = parts;
+        let share = if downstream.is_public { PermitShare::Limited } else { PermitShare::All };
+        Self {
+            is_upgrade,
+            is_retryable,
+            reuse,
+            share,
+            ..Self::for_subrequest(method, uri, headers, host, state)
+        }
+    }
+
+    /// Creates a request of the proxy itself, which has no body and is safe to repeat.
+    pub(crate) fn for_subrequest(
+        method: Method,
+        uri: Uri,
+        headers: HeaderMap,
+        host: HeaderValue,
+        state: &'a mut RequestState,
+    ) -> Self {
         Self {
             method,
             uri,
             headers,
             host,
             state,
-            is_upgrade,
-            is_retryable,
+            is_upgrade: false,
+            is_retryable: true,
             replay: None,
-            reuse,
+            reuse: ReusePolicy::Any,
+            share: PermitShare::Limited,
+            call: None,
+            has_retry_policy: false,
             interrupted: None,
         }
     }
@@ -85,42 +119,67 @@ impl<'a> OutboundRequest<'a> {
             waiter.limit_timeout(max);
         }
         loop {
-            let AttemptError { cause, retry } =
-                match self.try_endpoints(route, downstream, &mut waiter).await {
-                    Ok(result) => return Ok(result),
-                    Err(attempt_error) => attempt_error,
+            let counters = Some(&*downstream.counters);
+            let error =
+                match self.try_endpoints(route, &downstream.proxy, counters, &mut waiter).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => error,
                 };
-            self.state.hold_cause = Some(cause.clone());
-            let since = Instant::now();
             // Boxed to keep this future small, since few requests are held.
-            let should_retry =
-                Box::pin(waiter.wait_for_retry(route.snapshot.generation, retry)).await;
-            self.state.hold_cause = None;
-            self.state.attempts.hold_time += since.elapsed();
-            if !should_retry {
-                return Err(cause);
-            }
-            self.state.attempts.endpoint = None;
+            Box::pin(self.hold(error, route, &mut waiter)).await?;
             *route = RouteMatch::find(downstream, &self.uri, &self.host)?;
         }
+    }
+
+    /// Waits until the request should be routed again, or returns the cause of `error`.
+    pub(crate) async fn hold(
+        &mut self,
+        error: AttemptError,
+        route: &RouteMatch,
+        waiter: &mut HoldWaiter<'_>,
+    ) -> Result<(), ErrorCause> {
+        self.state.hold_cause = Some(error.cause.clone());
+        let since = Instant::now();
+        let should_retry = waiter.wait_for_retry(route.snapshot.generation, error.retry).await;
+        self.state.hold_cause = None;
+        self.state.attempts.hold_time += since.elapsed();
+        if !should_retry {
+            return Err(error.cause);
+        }
+        self.state.attempts.endpoint = None;
+        Ok(())
+    }
+
+    fn count_retry(&mut self, route: &RouteMatch) {
+        route.counters.record_retry();
+        self.state.attempts.retries += 1;
     }
 
     /// Tries endpoints in turn, skipping those that fail to connect.
     ///
     /// If a reused connection closes, a request that is unprocessed or retryable is sent once more,
     /// on a new connection to the next endpoint.
-    async fn try_endpoints(
+    pub(crate) async fn try_endpoints(
         &mut self,
         route: &RouteMatch,
-        downstream: &Downstream,
+        proxy: &ProxyState,
+        listener: Option<&ListenerCounters>,
         waiter: &mut HoldWaiter<'_>,
-    ) -> Result<(Response<Incoming>, ConnectionLease), AttemptError> {
+    ) -> Result<UpstreamResponse, AttemptError> {
+        if let Some(state) = &route.resilience
+            && let Some(mut call) = self.call.take()
+        {
+            let result =
+                Box::pin(self.try_resiliently(route, state, &mut call, proxy, waiter)).await;
+            self.call = Some(call);
+            return result;
+        }
         let mut endpoints_left = route.endpoints_max();
         loop {
             let endpoint = route.pick()?;
             self.state.attempts.endpoint = Some(endpoint.index);
             waiter.wait_for_turn().await;
-            let attempt_error = match endpoint.pool.lease(self.reuse).await {
+            let attempt_error = match endpoint.pool.lease(self.reuse, self.share).await {
                 Ok(mut lease) => {
                     waiter.release_permit();
                     let may_retry = lease.is_reused() && self.reuse != ReusePolicy::New;
@@ -130,8 +189,10 @@ impl<'a> OutboundRequest<'a> {
                             return Err(attempt_error);
                         }
                         Err(attempt_error) => {
-                            downstream.counters.record_retry();
-                            self.state.attempts.retries += 1;
+                            if let Some(listener) = listener {
+                                listener.record_retry();
+                            }
+                            self.count_retry(route);
                             // Move on to the next endpoint: if this one is exiting, a new
                             // connection would fail too.
                             self.reuse = ReusePolicy::New;
@@ -163,7 +224,8 @@ impl<'a> OutboundRequest<'a> {
     ) -> Result<Response<Incoming>, AttemptError> {
         let is_retryable = may_retry && self.is_retryable;
         let may_be_unprocessed = endpoint.pool.protocol() == UpstreamProtocol::Http2;
-        let request = self.build_request(endpoint, is_retryable || may_be_unprocessed)?;
+        let keep_copy = is_retryable || may_be_unprocessed || self.has_retry_policy;
+        let request = self.build_request(endpoint, keep_copy)?;
         let mut error = match lease.send(request).await {
             Ok(response) => {
                 if response.status().is_server_error() {

@@ -76,12 +76,14 @@ impl UpstreamPool {
         if let Some(pool) = entry.upgrade().filter(|pool| !pool.in_flight.is_closed()) {
             return pool;
         }
+        let requests_max = self.options.upstream_requests_max;
         let pool = Arc::new(EndpointPool {
             address,
             protocol,
             idle_http1: Mutex::default(),
             http2_connections: tokio::sync::Mutex::default(),
-            permits: Arc::new(Semaphore::new(self.options.upstream_requests_max)),
+            permits: Arc::new(Semaphore::new(requests_max)),
+            limited_permits: Arc::new(Semaphore::new(requests_max - requests_max / 4)),
             in_flight: InFlightCounter::default(),
             draining: watch::Sender::default(),
             created_at: Instant::now(),
@@ -99,6 +101,10 @@ impl UpstreamPool {
         if let Some(pool) = pool {
             pool.draining.send_replace(true);
         }
+    }
+
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.tasks
     }
 
     pub(crate) fn hold_timeout(&self) -> Duration {
@@ -122,6 +128,8 @@ pub(crate) struct EndpointPool {
     idle_http1: Mutex<Vec<IdleHttp1Connection>>,
     http2_connections: tokio::sync::Mutex<Vec<Http2Connection>>,
     permits: Arc<Semaphore>,
+    /// Taken before `permits` by requests with [`PermitShare::Limited`].
+    limited_permits: Arc<Semaphore>,
     /// Counts each request from before it waits for a permit until the last byte of its response.
     in_flight: InFlightCounter,
     /// Whether the instance is about to be stopped.
@@ -171,6 +179,14 @@ pub(crate) enum ReusePolicy {
     Probed,
 }
 
+/// The part of an endpoint's concurrency limit that a request may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PermitShare {
+    All,
+    /// Three quarters, so that public requests and subrequests cannot starve calls between services.
+    Limited,
+}
+
 /// A failure to lease a connection.
 #[derive(Debug)]
 pub(crate) enum CheckoutError {
@@ -201,10 +217,15 @@ impl EndpointPool {
         self.protocol
     }
 
+    /// Returns whether the endpoint may not be listening yet.
+    pub(crate) fn is_new(&self) -> bool {
+        self.created_at.elapsed() < self.options.listen_timeout
+    }
+
     /// Returns the retry window after a failed connection. A new endpoint may not be listening yet,
     /// and one that has exited is about to leave the configuration.
     pub(crate) fn retry_window(&self) -> RetryWindow {
-        if self.created_at.elapsed() < self.options.listen_timeout {
+        if self.is_new() {
             RetryWindow::Until((self.created_at + self.options.listen_timeout).into())
         } else {
             RetryWindow::Within(REMOVAL_DELAY_MAX)
@@ -221,12 +242,14 @@ impl EndpointPool {
     pub(crate) async fn lease(
         self: &Arc<Self>,
         reuse: ReusePolicy,
+        share: PermitShare,
     ) -> Result<ConnectionLease, CheckoutError> {
         let guard = self.track_request().ok_or(CheckoutError::Withdrawn)?;
-        let permit = match self.permits.clone().try_acquire_owned() {
-            Ok(permit) => permit,
-            Err(_) => self.wait_for_permit().await?,
+        let limited_permit = match share {
+            PermitShare::All => None,
+            PermitShare::Limited => Some(self.acquire(&self.limited_permits).await?),
         };
+        let permit = self.acquire(&self.permits).await?;
         // The large handshake futures are boxed, so that requests on idle connections do not pay
         // for them.
         let transport = match self.protocol {
@@ -236,7 +259,7 @@ impl EndpointPool {
                 None => LeasedTransport::New(Box::pin(self.open_http1()).await?),
             },
         };
-        Ok(ConnectionLease { transport, guard, _permit: permit })
+        Ok(ConnectionLease { transport, guard, _permit: permit, _limited_permit: limited_permit })
     }
 
     fn track_request(self: &Arc<Self>) -> Option<EndpointGuard> {
@@ -248,6 +271,7 @@ impl EndpointPool {
     pub(crate) fn withdraw(&self) {
         self.in_flight.close();
         self.permits.close();
+        self.limited_permits.close();
         self.idle_http1.lock().clear();
     }
 
@@ -255,8 +279,14 @@ impl EndpointPool {
         &self.in_flight
     }
 
-    async fn wait_for_permit(&self) -> Result<OwnedSemaphorePermit, CheckoutError> {
-        let permit = self.permits.clone().acquire_owned();
+    async fn acquire(
+        &self,
+        permits: &Arc<Semaphore>,
+    ) -> Result<OwnedSemaphorePermit, CheckoutError> {
+        if let Ok(permit) = permits.clone().try_acquire_owned() {
+            return Ok(permit);
+        }
+        let permit = permits.clone().acquire_owned();
         let permit = tokio::time::timeout(self.options.connect_timeout, permit).await;
         permit.map_err(|_| CheckoutError::Overloaded)?.map_err(|_| CheckoutError::Withdrawn)
     }
@@ -394,6 +424,7 @@ pub(crate) struct ConnectionLease {
     transport: LeasedTransport,
     guard: EndpointGuard,
     _permit: OwnedSemaphorePermit,
+    _limited_permit: Option<OwnedSemaphorePermit>,
 }
 
 enum LeasedTransport {

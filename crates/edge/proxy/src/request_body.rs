@@ -34,7 +34,7 @@ enum BodySource {
 }
 
 /// A handle for observing a body's upload. Holds `None` if the request has no body.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct UploadProgress(Option<Arc<Mutex<UploadState>>>);
 
 #[derive(Default)]
@@ -112,6 +112,11 @@ pub(crate) struct BodyReplay {
 }
 
 impl BodyReplay {
+    /// Returns whether the buffer holds all that was read.
+    pub(crate) fn is_buffered(&self) -> bool {
+        self.rewind.is_buffered()
+    }
+
     /// Returns the body from its start and invalidates the previous one. Returns `None` if it was
     /// too large to buffer.
     pub(crate) fn restart(&self) -> Option<RequestBody> {

@@ -15,6 +15,7 @@ use crate::link::ReaderLink;
 use crate::request_body::{RequestBody, UploadProgress};
 use crate::spans::AttemptSummary;
 
+#[derive(Default)]
 pub(crate) struct RequestState {
     /// The request's sequence number on its HTTP/1 connection.
     pub(crate) number: u64,

@@ -49,6 +49,10 @@ impl<B> RewindHandle<B> {
         (Self(Arc::clone(&source)), RewindReader { source, generation: 0 })
     }
 
+    pub(crate) fn is_buffered(&self) -> bool {
+        self.0.lock().buffer.is_some()
+    }
+
     /// Returns a reader that replaces the current one, or `None` if the body was not fully
     /// buffered.
     pub(crate) fn restart(&self) -> Option<RewindReader<B>> {

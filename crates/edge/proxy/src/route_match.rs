@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use http::{HeaderValue, Uri};
+use synod_registry::AddressKey;
 use synod_routing::{
     BadRequestError, ClusterIndex, ErrorCause, ListenerConfig, RequestHost, RouteTimeout,
     as_matched, normalize,
 };
+use synod_spec::{Listener, Route};
 
 use crate::balancer::PickedEndpoint;
 use crate::downstream::Downstream;
 use crate::hold::AttemptError;
+use crate::proxy_state::ProxyState;
+use crate::resilience::ResilienceState;
 use crate::snapshot::ConfigSnapshot;
 use crate::traffic::RouteCounters;
 
@@ -23,6 +27,7 @@ pub(crate) struct RouteMatch {
     pub(crate) cluster: ClusterIndex,
     pub(crate) timeout: Option<RouteTimeout>,
     pub(crate) counters: Arc<RouteCounters>,
+    pub(crate) resilience: Option<Arc<ResilienceState>>,
 }
 
 impl RouteMatch {
@@ -49,7 +54,26 @@ impl RouteMatch {
         let cluster = route.pick(downstream.proxy.random()).ok_or_else(no_route)?;
         let timeout = route.timeout;
         let counters = snapshot.counters(cluster, &route.name).clone();
-        Ok(Self { snapshot, cluster, timeout, counters })
+        let resilience = snapshot.resilience.get(cluster, &route.spec.policies.resilience);
+        Ok(Self { snapshot, cluster, timeout, counters, resilience })
+    }
+
+    /// Returns the route of a service's own address, with the resilience settings of `caller`.
+    pub(crate) fn for_call(
+        proxy: &ProxyState,
+        app: &str,
+        target: &Listener,
+        caller: Option<&Route>,
+    ) -> Option<Self> {
+        let snapshot = proxy.snapshot.load_full();
+        let listener = AddressKey::service(app, &target.service, &target.port).to_string();
+        let ListenerConfig::Http(table) = snapshot.config.listener(&listener)? else { return None };
+        let route = table.routes().next()?;
+        let cluster = route.targets.first()?.cluster;
+        let counters = snapshot.counters(cluster, &route.name).clone();
+        let resilience =
+            snapshot.resilience.get(cluster, &caller.unwrap_or(&route.spec).policies.resilience);
+        Some(Self { snapshot, cluster, timeout: None, counters, resilience })
     }
 
     /// Picks the next endpoint, round-robin.

@@ -11,6 +11,7 @@ use crate::GatewayCredentials;
 use crate::balancer::{ClusterBalancer, PickedEndpoint};
 use crate::hold::{AttemptError, RetryWindow};
 use crate::pool::{EndpointPool, UpstreamPool};
+use crate::resilience::ResilienceTable;
 use crate::traffic::{RouteCounters, TrafficCounters};
 
 pub(crate) struct ConfigSnapshot {
@@ -18,6 +19,7 @@ pub(crate) struct ConfigSnapshot {
     pub(crate) credentials: Arc<GatewayCredentials>,
     /// Increases with each new configuration.
     pub(crate) generation: u64,
+    pub(crate) resilience: ResilienceTable,
     balancers: Vec<ClusterBalancer>,
 }
 
@@ -69,6 +71,7 @@ impl ConfigSnapshot {
             }
         }
         Self {
+            resilience: ResilienceTable::new(&config, previous.map(|it| &it.resilience)),
             config,
             credentials,
             generation: previous.map_or(0, |previous| previous.generation + 1),
@@ -102,8 +105,13 @@ impl ConfigSnapshot {
         let balancer = &self.balancers[id.0];
         let picked = cluster.pick(balancer.cursor.fetch_add(1, Ordering::Relaxed));
         let index = picked.map_err(|cause| AttemptError { cause, retry: balancer.retry })?;
+        Ok(self.endpoint(id, index))
+    }
+
+    pub(crate) fn endpoint(&self, id: ClusterIndex, index: usize) -> PickedEndpoint<'_> {
+        let cluster = self.config.cluster(id);
         let instance = &cluster.endpoints[index].instance;
-        Ok(PickedEndpoint { cluster, instance, index, pool: &balancer.pools[index] })
+        PickedEndpoint { cluster, instance, index, pool: &self.balancers[id.0].pools[index] }
     }
 
     /// Returns the counters for requests that reach the cluster through `route`.

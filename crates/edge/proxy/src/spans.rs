@@ -46,6 +46,7 @@ pub(crate) struct AttemptSummary {
     pub(crate) endpoint: Option<usize>,
     pub(crate) hold_time: Duration,
     pub(crate) retries: u32,
+    pub(crate) ejections: u32,
 }
 
 /// The span of a request that was served or rejected.
@@ -75,6 +76,9 @@ pub struct RequestSpan {
     /// The part of `took_us` spent waiting for an instance.
     pub held_us: u64,
     pub retries: u32,
+    /// The number of instances that were ejected for failing this request.
+    #[serde(default)]
+    pub ejections: u32,
     /// The error code and message, if the request got no complete response from the service.
     pub cause: Option<(String, String)>,
 }
@@ -165,11 +169,27 @@ impl SpanRecorder {
         }
     }
 
+    /// Returns the trace of a subrequest, which is sampled along with its `parent`.
+    pub(crate) fn child(&self, parent: &RequestTrace, now: Instant, random: u64) -> RequestTrace {
+        let RequestTrace { context, parent, is_in_sample } = *parent;
+        if is_in_sample {
+            // The child counts toward the limit, but is recorded even beyond it.
+            let _ = self.sampled_limit.try_acquire(self.seconds_since_start(now), SPANS_PER_SECOND);
+        }
+        RequestTrace {
+            context: TraceContext { span: (random | 1).to_be_bytes(), ..context },
+            parent: parent.filter(|_| !is_in_sample).or(Some(context.span)),
+            is_in_sample,
+        }
+    }
+
     /// Records a span if the request is sampled, failed or slow, within the rate limits. Returns
     /// whether it did.
     pub(crate) fn record(&self, request: &RequestInfo, outcome: &SpanOutcome<'_>) -> bool {
         let second = || self.seconds_since_start(request.started_at + outcome.elapsed);
-        let has_failed = is_failure(outcome.status) || outcome.cause.is_some();
+        let AttemptSummary { retries, ejections, .. } = outcome.attempts;
+        let has_failed =
+            is_failure(outcome.status) || outcome.cause.is_some() || retries + ejections > 0;
         let is_slow = outcome.elapsed >= SLOW_THRESHOLD;
         let should_record = request.trace.is_in_sample
             || has_failed && self.failed_limit.try_acquire(second(), SPANS_PER_SECOND)
@@ -254,6 +274,7 @@ impl RequestInfo {
             took_us: micros(outcome.elapsed),
             held_us: micros(outcome.attempts.hold_time),
             retries: outcome.attempts.retries,
+            ejections: outcome.attempts.ejections,
             cause: outcome.cause.map(|(code, message)| (code.to_owned(), message.to_string())),
         }
     }

@@ -44,6 +44,16 @@ fn write_requests(page: &mut MetricsPage, traffic: &[RouteStats]) {
             page.value(name, &[&labels(stats)[..], &[("status", &*status)]].concat(), count);
         }
     }
+    let name = "synod_request_retries_total";
+    page.family(name, "counter", "Repeated attempts to send a request.");
+    for stats in traffic {
+        page.value(name, &labels(stats), stats.retries);
+    }
+    let name = "synod_ejections_total";
+    page.family(name, "counter", "Ejections of failing instances.");
+    for stats in traffic {
+        page.value(name, &labels(stats), stats.ejections);
+    }
     let name = "synod_request_duration_seconds";
     page.family(name, "histogram", "Time until the start of the response.");
     for stats in traffic {

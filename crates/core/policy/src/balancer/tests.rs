@@ -103,7 +103,7 @@ fn retries_visit_each_endpoint_before_any_twice() {
 fn share(interval: u64, other: impl Fn(u64) -> (u64, AttemptOutcome)) -> usize {
     let settings = Resilience { balance: Some(Balance::Latency), ..Resilience::default() };
     let (all, mut balancer) = (addresses(2), HealthBalancer::new(&settings));
-    let (mut pending, mut count) = (Vec::new(), 0);
+    let (mut pending, mut count) = (Vec::<(u64, _, _, _)>::new(), 0);
     for n in 0..4000_u64 {
         let now = n * interval;
         balancer.set_endpoints(&all, ms(now));

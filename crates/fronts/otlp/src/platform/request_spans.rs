@@ -68,6 +68,9 @@ fn to_otlp_span(span: RequestSpan) -> Span {
     if span.retries > 0 {
         attributes.push(int_attribute("http.request.resend_count", span.retries.into()));
     }
+    if span.ejections > 0 {
+        attributes.push(int_attribute("synod.ejections", span.ejections.into()));
+    }
     let has_failed = span.has_failed();
     let (cause, message) = span.cause.unwrap_or_default();
     if !cause.is_empty() {
