@@ -89,6 +89,7 @@ struct PreparedTest {
 }
 
 pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
+    launch::ignore_gateway_listen();
     let mut prepared = None;
     run_app_command(session, async {
         prepared = prepare(session, args).await?;

@@ -48,6 +48,21 @@ pub fn withhold_bind_capability() -> io::Result<()> {
     Ok(())
 }
 
+/// Gives up this thread's right to bind privileged ports, unless it is root. A user cannot inspect
+/// their own process in `/proc` while its main thread has a capability.
+///
+/// # Errors
+/// Fails if a security policy forbids the change.
+pub fn drop_bind_capability() -> io::Result<()> {
+    let mut sets = capabilities(None)?;
+    if crate::user::id() != 0 && sets.permitted.contains(CapabilitySet::NET_BIND_SERVICE) {
+        sets.permitted.remove(CapabilitySet::NET_BIND_SERVICE);
+        sets.effective.remove(CapabilitySet::NET_BIND_SERVICE);
+        set_capabilities(None, sets)?;
+    }
+    Ok(())
+}
+
 /// Returns a loopback port that is free now. The port is not reserved, but the kernel is unlikely
 /// to reuse it soon.
 ///

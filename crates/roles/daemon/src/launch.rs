@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -168,11 +169,20 @@ fn warn_on_version_mismatch(version: &str, reporter: &dyn Reporter) {
     }
 }
 
+static IGNORES_GATEWAY_LISTEN: AtomicBool = AtomicBool::new(false);
+
+/// Hides `SYNOD_GATEWAY_LISTEN` from every daemon that this process starts, also by a retry.
+pub fn ignore_gateway_listen() {
+    IGNORES_GATEWAY_LISTEN.store(true, Ordering::Relaxed);
+}
+
 /// Starts a daemon and waits until it is ready.
 pub async fn start(data_dir: &DataDir) -> Result<()> {
     // Validate the settings here, since the daemon could report errors only in its log.
     settings::check(data_dir, None)?;
-    spawn_daemon(data_dir, &[], &[]).await
+    let unset =
+        IGNORES_GATEWAY_LISTEN.load(Ordering::Relaxed).then(|| "SYNOD_GATEWAY_LISTEN".into());
+    spawn_daemon(data_dir, unset.as_slice(), &[]).await
 }
 
 /// Like [`start`], but ignores the shell's `SYNOD_*` settings, which are meant for the user's main

@@ -13,7 +13,7 @@ use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 use crate::stale_copies::copy_dir;
 
 /// An echo server for HTTP, upgraded connections and plain TCP.
-const ECHO_SCRIPT: &str = r#"
+pub(crate) const ECHO_SCRIPT: &str = r#"
 import os, socketserver, sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -71,7 +71,7 @@ fn start_echo_app() -> TestHome {
 }
 
 /// Returns the pids of the running gateways, oldest first.
-fn gateway_pids(home: &TestHome) -> Vec<u32> {
+pub(crate) fn gateway_pids(home: &TestHome) -> Vec<u32> {
     let is_gateway = |pid: &u32| {
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&command).contains("\0proxy\0--control\0")
@@ -118,7 +118,7 @@ fn database_port(home: &TestHome) -> u16 {
     port.split('\'').next().and_then(|port| port.parse().ok()).expect("a port")
 }
 
-fn wait_for(description: &str, condition: impl Fn() -> bool) {
+pub(crate) fn wait_for(description: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting for {description}");

@@ -44,6 +44,7 @@ mod output;
 mod pbft;
 mod pending_work;
 mod process_cluster;
+mod public_listeners;
 mod rebuilding;
 mod rehearse;
 mod released;

@@ -3,6 +3,7 @@
 //! A [`Harness`] runs a gateway for the app `shop`, whose services `web`, `api` and `canary` echo
 //! their requests. A [`Row`] is one request and the expectations about it.
 
+mod listeners;
 mod routing;
 
 use std::collections::BTreeMap;
@@ -116,7 +117,7 @@ impl Harness {
 
 /// Parses a manifest, after adding its name and the echo services that it does not declare.
 fn parse_app(manifest: &str) -> App {
-    let mut text = format!("name = \"shop\"\n{manifest}\n");
+    let mut text = format!("app = \"shop\"\n{manifest}\n");
     for table in SERVICES.map(|name| format!("[service.{name}]")) {
         if !manifest.contains(&table) {
             text += &format!("{table}\nrun = \"true\"\nports = {{ http = \"auto\" }}\n");
