@@ -44,6 +44,8 @@ pub(crate) struct HoldQueue {
     /// The earliest time to release the next waiter.
     next_release: Mutex<Instant>,
     timeout: Duration,
+    /// The number of slots that public clients cannot take.
+    internal_slots: usize,
 }
 
 /// A failed attempt to reach an endpoint.
@@ -77,6 +79,7 @@ impl HoldQueue {
             permits: Semaphore::new(options.held_max),
             next_release: Mutex::new(Instant::now()),
             timeout: options.hold_timeout,
+            internal_slots: options.held_max / 4,
         }
     }
 
@@ -94,6 +97,7 @@ impl HoldQueue {
             permit: None,
             backoff: BACKOFF.min,
             timeout: self.timeout,
+            is_public: false,
         }
     }
 }
@@ -106,6 +110,7 @@ pub(crate) struct HoldWaiter<'a> {
     permit: Option<SemaphorePermit<'a>>,
     backoff: Duration,
     timeout: Duration,
+    pub(crate) is_public: bool,
 }
 
 impl HoldWaiter<'_> {
@@ -157,6 +162,10 @@ impl HoldWaiter<'_> {
             return false;
         }
         if self.permit.is_none() {
+            if self.is_public && self.queue.permits.available_permits() <= self.queue.internal_slots
+            {
+                return false;
+            }
             self.permit = self.queue.permits.try_acquire().ok();
             if self.permit.is_none() {
                 return false;

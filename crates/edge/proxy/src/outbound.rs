@@ -115,6 +115,7 @@ impl<'a> OutboundRequest<'a> {
         downstream: &Downstream,
     ) -> Result<(Response<Incoming>, ConnectionLease), ErrorCause> {
         let mut waiter = downstream.proxy.hold_queue.waiter(&downstream.tunnels);
+        waiter.is_public = downstream.is_public;
         if let Some(max) = take_hold_timeout(&mut self.headers) {
             waiter.limit_timeout(max);
         }

@@ -45,6 +45,7 @@ async fn connect_any(
 ) -> Option<TcpStream> {
     let proxy = &context.proxy;
     let mut waiter = proxy.hold_queue.waiter(&context.tasks);
+    waiter.is_public = context.public.is_some();
     loop {
         let snapshot = proxy.snapshot.load_full();
         let Some(&ListenerConfig::Tcp(cluster)) = snapshot.config.listener(&context.listener)
