@@ -19,6 +19,7 @@ pub mod rehearse;
 pub mod relay;
 pub mod restart;
 pub mod rollback;
+pub mod route;
 pub mod sandbox;
 mod secret_sources;
 pub mod services;

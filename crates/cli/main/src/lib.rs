@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use synod_cli_app::{
-    check, console, daemon, down, exec, init, proxy, ps, rehearse, relay, restart, rollback,
+    check, console, daemon, down, exec, init, proxy, ps, rehearse, relay, restart, rollback, route,
     sandbox, services, test, up, why,
 };
 use synod_cli_cluster::{
@@ -69,6 +69,8 @@ enum CliCommand {
     Logs(LazyArgs<logs::LogsArgs>),
     /// Diagnose a problem and suggest a fix
     Why(LazyArgs<why::WhyArgs>),
+    /// Explain how the gateway routes a request
+    Route(LazyArgs<route::RouteArgs>),
     /// Print a sign-in link to the web console
     Console(LazyArgs<console::ConsoleArgs>),
     /// Replace the instances of services
@@ -211,6 +213,7 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Ps(args) => ps::run(&session, &args),
         CliCommand::Logs(args) => logs::run(&session, &args),
         CliCommand::Why(args) => why::run(&session, &args),
+        CliCommand::Route(args) => route::run(&session, &args),
         CliCommand::Console(args) => console::run(&session, &args),
         CliCommand::Restart(args) => restart::run(&session, &args),
         CliCommand::Stop(args) => restart::run_stop(&session, &args),

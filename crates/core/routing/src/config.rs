@@ -15,6 +15,9 @@ use crate::{
     ClusterIndex, ErrorCause, HostPattern, HttpRoute, ProtectedPaths, RouteIndex, RouteTable,
 };
 
+/// The name of the listener that serves all routes and services on loopback.
+pub const LOOPBACK_LISTENER: &str = "gateway";
+
 /// The name of the table that all public HTTP and HTTPS listeners use.
 pub const PUBLIC_LISTENER: &str = "public";
 

@@ -26,6 +26,13 @@ impl HostPattern {
         }
     }
 
+    /// Returns whether the pattern is `localhost` or below it. Public listeners omit such routes.
+    #[must_use]
+    pub fn is_localhost(&self) -> bool {
+        let (Self::Exact(name) | Self::Subdomains(name)) = self else { return false };
+        name.trim_end_matches('.').rsplit('.').next() == Some("localhost")
+    }
+
     /// Orders the patterns that match one host. The greatest wins.
     pub(crate) fn specificity(&self) -> usize {
         match self {

@@ -18,6 +18,7 @@ mod caller;
 mod cause;
 mod chunked;
 mod config;
+mod explain;
 mod find;
 mod grpc;
 mod head;
@@ -31,6 +32,7 @@ mod replacement;
 mod request;
 mod response_framing;
 mod route;
+mod route_url;
 mod stream;
 mod table;
 mod timeout;
@@ -42,8 +44,12 @@ pub use bad_request::BadRequestError;
 pub use caller::is_local_caller;
 pub use cause::ErrorCause;
 pub use config::{
-    ListenerConfig, PUBLIC_LISTENER, RoutingConfig, RoutingConfigError, TcpRoute, UpstreamCluster,
-    UpstreamEndpoint, UpstreamProtocol,
+    LOOPBACK_LISTENER, ListenerConfig, PUBLIC_LISTENER, RoutingConfig, RoutingConfigError,
+    TcpRoute, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
+};
+pub use explain::{
+    ExplainError, ExplainRequest, ExplainedPolicy, ExplainedTarget, RouteExplainer,
+    RouteExplanation,
 };
 pub use grpc::{grpc_message, grpc_status, has_grpc_trailers, is_grpc};
 pub use head::{BodyLength, HeadLimits, RequestHead, inspect_head};
@@ -59,6 +65,7 @@ pub use replacement::UnreadyInstance;
 pub use request::{RouteError, RouteRequest};
 pub use response_framing::{ResponseFraming, ResponseFramingError};
 pub use route::{ClusterIndex, HttpRoute, ProtectedPaths, RouteIndex, RouteTarget};
+pub use route_url::route_url;
 pub use stream::{is_endless, is_stream};
 pub use table::RouteTable;
 pub use timeout::RouteTimeout;

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
-use http::HeaderMap;
-use synod_spec::RouteConditions;
+use http::header::{ACCESS_CONTROL_REQUEST_METHOD, ORIGIN};
+use http::{HeaderMap, HeaderValue};
+use synod_spec::{Route, RouteConditions};
 use thiserror::Error;
 
 use crate::BadRequestError;
@@ -24,10 +25,12 @@ pub struct RouteRequest<'a> {
 impl RouteRequest<'_> {
     /// Returns whether the method, headers and query match. A repeated header must have the value
     /// each time. Of a repeated parameter, the first counts, as the Gateway API recommends.
-    #[must_use]
-    pub fn meets(&self, conditions: &RouteConditions) -> bool {
-        let RouteConditions { methods, headers, query, exact: _ } = conditions;
-        (methods.is_empty() || methods.iter().any(|method| method == self.method))
+    pub(crate) fn meets(&self, route: &Route) -> bool {
+        let RouteConditions { methods, headers, query, exact: _ } = &route.conditions;
+        let is_method = |method: &String| {
+            method == self.method || route.policies.cors.is_some() && self.is_preflight_for(method)
+        };
+        (methods.is_empty() || methods.iter().any(is_method))
             && headers.iter().all(|(name, expected)| {
                 self.headers.contains_key(name)
                     && self.headers.get_all(name).iter().all(|value| value == expected)
@@ -36,6 +39,12 @@ impl RouteRequest<'_> {
                 let first = self.parameters(&['&']).find(|(key, _)| *key == name.as_bytes());
                 first.is_some_and(|(_, value)| value == expected.as_bytes())
             })
+    }
+
+    fn is_preflight_for(&self, method: &str) -> bool {
+        self.method == "OPTIONS"
+            && self.headers.contains_key(ORIGIN)
+            && self.headers.get(ACCESS_CONTROL_REQUEST_METHOD).is_some_and(|value| value == method)
     }
 
     /// Returns whether some server would consider the conditions met.
@@ -47,7 +56,7 @@ impl RouteRequest<'_> {
         (methods.is_empty()
             || methods.iter().any(|name| is_method(name) || name == "GET" && is_method("HEAD")))
             && headers.iter().all(|(name, expected)| {
-                let values = self.headers.get_all(name).iter().map(|value| value.as_bytes());
+                let values = self.headers.get_all(name).iter().map(HeaderValue::as_bytes);
                 values
                     .flat_map(|value| value.split(|&byte| byte == b',').chain([value]))
                     .any(|value| is_like(value, expected))

@@ -9,7 +9,6 @@ use synod_spec::{Listener, Route, RouteAction};
 pub use self::protection::ProtectedPaths;
 use crate::HostPattern;
 use crate::host_map::StableHasher;
-use crate::path::{as_matched, percent_decode};
 
 mod protection;
 mod rewrite;
@@ -56,21 +55,13 @@ impl HttpRoute {
     pub fn segments(&self) -> impl Iterator<Item = Option<&str>> {
         let trimmed = self.path.strip_suffix('/').filter(|_| !self.spec.conditions.exact);
         let segments = trimmed.unwrap_or(&self.path).split('/').skip(1);
-        segments.map(|segment| self.capture_name(segment).is_none().then_some(segment))
+        segments.map(|segment| (!self.is_capture(segment)).then_some(segment))
     }
 
-    /// Returns the name and the decoded value of each capture in `path`, which matched this route.
-    #[must_use]
-    pub fn captures(&self, path: &str) -> Vec<(&str, Vec<u8>)> {
-        let path = as_matched(path);
-        let names = self.path.split('/').map(|segment| self.capture_name(segment));
-        let pairs = names.zip(path.split('/'));
-        pairs.filter_map(|(name, value)| Some((name?, percent_decode(value.as_bytes())))).collect()
-    }
-
-    fn capture_name<'a>(&self, segment: &'a str) -> Option<&'a str> {
-        let name = segment.strip_prefix('{')?.strip_suffix('}')?;
-        matches!(self.spec.action, RouteAction::Aggregate(_)).then_some(name)
+    fn is_capture(&self, segment: &str) -> bool {
+        matches!(self.spec.action, RouteAction::Aggregate(_))
+            && segment.starts_with('{')
+            && segment.ends_with('}')
     }
 
     /// Orders routes with the same host and path. The greatest wins.

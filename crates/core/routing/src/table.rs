@@ -79,7 +79,7 @@ impl RouteTable {
     }
 
     fn find(&self, request: &RouteRequest<'_>, path: &str) -> Option<usize> {
-        let is_met = |position: &usize| request.meets(&self.routes[*position].spec.conditions);
+        let is_met = |position: &usize| request.meets(&self.routes[*position].spec);
         self.hosts.matching(request.host).find_map(|root| root.find(path, &is_met))
     }
 }

@@ -58,6 +58,7 @@ pub use subscriptions::{
     AckBody, DeadLetterAction, DeadLetterDecision, DeadLetterList, DeadLetterParams, EventPosition,
     LateAcks, PositionRepr, ProjectionChange, SkipRequest, SubscriptionList, SubscriptionMove,
 };
+pub use synod_routing::{ExplainRequest, RouteExplanation};
 pub use telemetry::{
     LogLineParams, LogRecordParams, MetricList, MetricParams, TelemetryResult, TimelineParams,
     TimelineResponse, TraceDetails, TraceParams,

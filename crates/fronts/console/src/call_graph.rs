@@ -99,8 +99,7 @@ pub(crate) fn edges(
             seen_in: name.clone(),
         };
         let routed = traffic.sum(|service, route| service == name && !route.is_empty());
-        let has_route =
-            app.routes.values().flat_map(|route| &route.to).any(|to| to.service == *name);
+        let has_route = app.routes.values().any(|route| route.service_names().contains(&**name));
         if has_route || routed.total().requests > 0.0 {
             calls.push(call(CallNode::Gateway, traffic.stats(&routed), false));
         }

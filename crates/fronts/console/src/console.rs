@@ -48,6 +48,8 @@ pub struct ConsoleDeps {
     /// The state that the data plane reports.
     pub data_plane: Arc<DataPlaneView>,
     pub gateway_port: u16,
+    /// The gateway's public listeners.
+    pub gateway_listen: Vec<String>,
     /// Resource usage of instances.
     pub usages: UsageReader,
     /// The environments that instances inherit from `synod up`.

@@ -21,6 +21,7 @@ mod apps;
 mod certificates;
 mod cluster;
 mod config;
+mod explain;
 mod front;
 mod health;
 mod logs;

@@ -5,8 +5,8 @@ use synod_rest::{AccessPolicy, guarded, routes};
 
 use crate::api::AdminApi;
 use crate::{
-    apps, certificates, config, health, logs, metrics, pending, projections, quota, releases,
-    rollback, secrets, services, targets, traces, usage,
+    apps, certificates, config, explain, health, logs, metrics, pending, projections, quota,
+    releases, rollback, secrets, services, targets, traces, usage,
 };
 
 /// Returns all routes, for requests that `policy` allows.
@@ -115,6 +115,10 @@ routes! {
             json::<synod_api::RegistrationList>(200), returns_header("X-Synod-Index", "The same as `index`.");
         /// Show each service's requests and resource usage
         show_usage: get "/v1/usage" => usage::usage;
+        /// Explain how the gateway would route a request
+        ///
+        /// Nothing is sent.
+        explain_route: post "/v1/routes/explain" => explain::route;
     }
     "telemetry" {
         /// List the instances that have metrics, for Prometheus' HTTP discovery

@@ -174,6 +174,7 @@ impl DaemonComponents {
             telemetry: telemetry.clone(),
             data_plane: Arc::clone(view),
             gateway_port: data_plane.port(),
+            gateway_listen: data_plane.public_listeners().to_vec(),
             usages: usage_reader.clone(),
             caller_envs: environments.clone(),
             diagnose: console::diagnosis_callback(data_dir, front_tasks.clone()),

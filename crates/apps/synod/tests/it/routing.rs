@@ -125,3 +125,56 @@ fn warns_of_conflicting_route() {
     output.expect_stderr("the gateway rejected");
     home.run(["ps"]).expect_stderr("the gateway rejected");
 }
+
+#[test]
+fn explain_shows_the_route_its_policies_and_their_rejections() {
+    let home = TestHome::new();
+    let manifest = r#"
+app = "told"
+[service.api]
+run = "$TEST_SERVICE"
+ports = { http = "auto" }
+[route.site]
+to = "api"
+[route.admin]
+path = "/admin"
+headers = { tier = "gold" }
+rewrite.prefix = "/internal"
+max_body = "1KiB"
+to = "api"
+[route.closed]
+path = "/closed"
+deny = ["127.0.0.1"]
+to = "api"
+"#;
+    home.up(&home.manifest("told.toml", manifest));
+    let explain = |args: &str| home.run(format!("route explain {args}").split(' '));
+    let expected = format!(
+        "listener  http://127.0.0.1:{} (loopback)
+route     told/admin
+policy    max_body: 1KiB (0 rejected)
+rewrite   told.localhost/internal/7?q
+action    forward
+target    told/api, port http: 100%, 1 ready
+note      route told/site also matches, but has lower precedence
+",
+        home.gateway_port()
+    );
+    assert_eq!(explain("POST told.localhost/admin/7?q --header Tier:gold").stdout(), expected);
+    for (args, code, text) in [
+        ("GET told.localhost/admin", 0, "told/admin needs `/admin` (tier: gold)"),
+        ("GET told.localhost/Closed", 3, "403: the request would bypass"),
+        ("GET https://told.localhost/", 3, "404"),
+        ("GET ftp://told.localhost/", 2, ""),
+        ("GET told.localhost --header broken", 2, ""),
+    ] {
+        let output = explain(args);
+        output.expect_code(code);
+        assert!(output.stdout().contains(text), "{args}: {}", output.stdout());
+    }
+    assert_eq!(home.get("told.localhost", "/closed").0, 403);
+    home.wait_for("api", "the rejection to be counted", |_| {
+        let output = explain("GET told.localhost/closed --output json").stdout();
+        serde_json::from_str::<Value>(&output).unwrap()["policies"][0]["rejected"] == 1
+    });
+}

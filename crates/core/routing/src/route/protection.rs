@@ -83,12 +83,19 @@ impl ProtectedGroup {
             let host = route.host.matches(request.host).then(|| route.host.specificity());
             (host, route.spec.conditions.exact, route.condition_rank())
         };
+        // Names break ties. Routes that differ only in their methods do not compete.
+        let wins_tie = |other: &HttpRoute| {
+            other.name < route.name && !matches!(other.condition_rank(), (_, 0, 0))
+        };
+        let outranks =
+            move |other: &HttpRoute| (rank(other), wins_tie(other)) > (rank(route), false);
         // An open route must not become a second name for a restricted path.
-        let is_open = !restricts_access(&route.spec.policies) && !route.targets.is_empty();
+        let Policies { auth, allow, .. } = &route.spec.policies;
+        let is_open = auth.is_none() && allow.is_empty() && !route.targets.is_empty();
         let aliases = self.routes.iter().take_while(move |_| is_open).filter(move |other| {
             restricts_access(&other.spec.policies) && other.path.trim_end_matches('/') != path
         });
-        siblings.flatten().filter(move |other| rank(other) > rank(route)).chain(aliases)
+        siblings.flatten().filter(move |other| outranks(other)).chain(aliases)
     }
 }
 

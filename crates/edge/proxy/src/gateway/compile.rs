@@ -8,16 +8,15 @@ use std::net::SocketAddr;
 use synod_placement::{Desired, Exit, ExitCause, Instance, InstanceStatus, JobState, Phase};
 use synod_registry::{AddressKey, InstanceHealth, Registration};
 use synod_routing::{
-    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, PUBLIC_LISTENER, RouteTable, RouteTarget,
-    RouteTimeout, RoutingConfig, TcpRoute, UnreadyInstance, UpstreamCluster, UpstreamEndpoint,
-    UpstreamProtocol,
+    ClusterIndex, HostPattern, HttpRoute, LOOPBACK_LISTENER, ListenerConfig, PUBLIC_LISTENER,
+    RouteTable, RouteTarget, RouteTimeout, RoutingConfig, TcpRoute, UnreadyInstance,
+    UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
 };
 use synod_spec::{App, Port, Protocol as PortProtocol, ROUTE_TIMEOUT, Service};
 
 use self::routes::MatchKey;
 use super::RejectedObject;
 use super::mirror::StoreMirror;
-use crate::downstream::GATEWAY;
 
 /// A routing configuration, and the objects that were left out of it.
 pub(super) struct CompiledConfig {
@@ -122,23 +121,19 @@ impl<'a> ConfigCompiler<'a> {
     }
 
     fn finish(mut self) -> CompiledConfig {
-        let public = self.routes.iter().filter(|route| !is_local_host(&route.host)).cloned();
+        let public = self.routes.iter().filter(|route| !route.host.is_localhost()).cloned();
         let public = ListenerConfig::Http(RouteTable::new(public));
         self.listeners.insert(PUBLIC_LISTENER.to_owned(), public);
-        self.listeners
-            .insert(GATEWAY.to_owned(), ListenerConfig::Http(RouteTable::new(self.routes)));
+        self.listeners.insert(
+            LOOPBACK_LISTENER.to_owned(),
+            ListenerConfig::Http(RouteTable::new(self.routes)),
+        );
         let revision = self.mirror.revision().get();
         let config = RoutingConfig::new(revision, self.listeners, self.clusters)
             .expect("targets come from the clusters compiled with them")
             .with_tcp_routes(self.tcp_routes);
         CompiledConfig { config, addresses: self.addresses, rejected: self.rejected }
     }
-}
-
-/// Returns whether only the loopback listener serves `host`.
-fn is_local_host(host: &HostPattern) -> bool {
-    let (HostPattern::Exact(name) | HostPattern::Subdomains(name)) = host else { return false };
-    name.trim_end_matches('.').rsplit('.').next() == Some("localhost")
 }
 
 /// Returns a route that sends all requests to `cluster`. Responses have no time limit, because no

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use synod_controller::RangeWatcher;
-use synod_routing::{ListenerConfig, RouteTable, RoutingConfig};
+use synod_routing::{HttpRoute, ListenerConfig, RouteTable, RoutingConfig};
 use synod_store::{Error, KeyRange, SYNOD, Store};
 
 use super::RejectedObject;
 use super::compile::compile;
 use super::mirror::StoreMirror;
+use crate::TrafficTotals;
 use crate::downstream::GATEWAY;
 
 /// The configuration that a gateway would compile from the store's current state.
@@ -32,12 +33,23 @@ impl GatewayRoutes {
         Ok(Self { config: compiled.config, rejected: compiled.rejected })
     }
 
-    /// Returns the routes of the public listener.
+    /// Returns the routes of the loopback listener.
     #[must_use]
-    pub fn public(&self) -> &RouteTable {
+    pub fn loopback(&self) -> &RouteTable {
         match self.config.listener(GATEWAY) {
             Some(ListenerConfig::Http(table)) => table,
-            _ => unreachable!("every compiled configuration has the public listener"),
+            _ => unreachable!("every compiled configuration has the loopback listener"),
         }
+    }
+}
+
+impl TrafficTotals {
+    /// Returns the number of requests that a policy of `route` has rejected.
+    #[must_use]
+    pub fn rejections(&self, route: &HttpRoute, policy: &str) -> u64 {
+        let of_route = self.services.iter().filter(|stats| {
+            stats.route == route.name && stats.service.split('/').next() == Some(&route.app)
+        });
+        of_route.filter_map(|stats| stats.rejections.get(policy)).sum()
     }
 }

@@ -1,11 +1,12 @@
 //! The gateway page, which lists routes and tests a URL against them.
 
 use askama::Template;
-use http::Uri;
 use synod_proxy::{GatewayRoutes, RejectedObject};
 use synod_routing::{
-    HostPattern, HttpRoute, RequestHost, RouteTimeout, as_matched, has_path_prefix, normalize,
+    ExplainRequest, ExplainedPolicy, ExplainedTarget, HostPattern, HttpRoute, RouteExplainer,
+    RouteTimeout, route_url,
 };
+use synod_spec::RouteAction;
 
 use crate::console::Console;
 use crate::display::{DisplayUnit, Quantity};
@@ -28,7 +29,11 @@ struct RouteRow {
     name: String,
     host: String,
     path: String,
-    is_exact: bool,
+    conditions: String,
+    url: Option<String>,
+    /// What a route without targets does.
+    action: &'static str,
+    policies: Vec<ExplainedPolicy>,
     targets: Vec<TargetRow>,
     timeout: Quantity,
     /// Only named routes have their own statistics.
@@ -47,6 +52,7 @@ struct TargetRow {
 /// The result of routing a test URL.
 #[derive(Default)]
 struct RouteTest {
+    is_served: bool,
     verdict: Prose,
     reasons: Vec<Prose>,
     targets: Vec<TargetRow>,
@@ -56,130 +62,99 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     frame.require_running_app()?;
     let routes = GatewayRoutes::read(&console.deps.store, &console.deps.node).await?;
     let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
-    let mut rules = Vec::new();
-    for route in routes.public().routes() {
-        let targets = targets(&routes, route);
-        if targets.iter().any(|target| target.app == frame.app) {
-            let is_named = !route.name.is_empty();
-            rules.push(RouteRow {
-                name: route.name.clone(),
-                host: route.host.to_string(),
-                path: route.path.clone(),
-                is_exact: matches!(route.host, HostPattern::Exact(_)),
-                timeout: Quantity(
-                    route
-                        .timeout
-                        .filter(|timeout| !matches!(timeout, RouteTimeout::Upload(_)))
-                        .map(|timeout| timeout.duration().as_micros() as f64),
-                    DisplayUnit::Micros,
-                ),
-                stats: is_named.then(|| traffic.stats(&traffic.sum(|_, name| name == route.name))),
-                targets,
-            });
-        }
-    }
+    let (port, totals) = (console.deps.gateway_port, console.deps.data_plane.traffic());
+    let explainer = RouteExplainer {
+        config: &routes.config,
+        loopback_port: port,
+        public_listeners: &console.deps.gateway_listen,
+        rejections: &|route, policy| totals.rejections(route, policy),
+    };
+    let own = routes.loopback().routes().filter(|route| route.app == frame.app);
+    let mut rules: Vec<_> = own.map(|route| RouteRow::new(route, &explainer, &traffic)).collect();
     rules.sort_by_key(|rule| rule.name.is_empty());
-    let test = frame.param("url").map(|url| {
-        test_url(&routes, url.trim(), &frame.app)
-            .unwrap_or_else(|reason| RouteTest { verdict: Prose(reason), ..RouteTest::default() })
-    });
-    render(&GatewayPage {
-        frame,
-        port: console.deps.gateway_port,
-        rules,
-        rejected: routes.rejected,
-        test,
-    })
+    let test = test_request(&frame).map(|request| RouteTest::new(&explainer, &request));
+    render(&GatewayPage { frame, port, rules, rejected: routes.rejected, test })
 }
 
-fn targets(routes: &GatewayRoutes, route: &HttpRoute) -> Vec<TargetRow> {
-    let total_weight: u64 = route.targets.iter().map(|target| u64::from(target.weight)).sum();
-    let targets = route.targets.iter().map(|target| {
-        let cluster = routes.config.cluster(target.cluster);
-        let (app, service) = cluster.service.split_once('/').unwrap_or_default();
-        TargetRow {
+/// Reads `[METHOD] URL` and a header from the form. A bare path uses the app's own host.
+fn test_request(frame: &PageFrame) -> Option<ExplainRequest> {
+    let line = frame.param("url")?.trim();
+    let (method, url) = line.split_once(' ').unwrap_or(("GET", line));
+    let url = match url.trim() {
+        path if path.starts_with('/') => format!("{}.localhost{path}", frame.app),
+        url => url.to_owned(),
+    };
+    let headers = frame.param("header").map(str::to_owned).into_iter().collect();
+    Some(ExplainRequest { method: method.to_owned(), url, headers })
+}
+
+impl RouteRow {
+    fn new(route: &HttpRoute, explainer: &RouteExplainer<'_>, traffic: &AppTraffic) -> Self {
+        let is_named = !route.name.is_empty();
+        let url = match is_named {
+            true => route_url(&route.spec, explainer.loopback_port, explainer.public_listeners),
+            false => Some(format!("http://{}:{}/", route.host, explainer.loopback_port)),
+        };
+        let is_literal = matches!(route.host, HostPattern::Exact(_)) && !route.path.contains('{');
+        let timeout = route.timeout.filter(|timeout| !matches!(timeout, RouteTimeout::Upload(_)));
+        Self {
+            name: route.name.clone(),
+            host: route.host.to_string(),
+            path: route.path.clone(),
+            conditions: route.describe_conditions(),
+            url: url.filter(|_| is_literal),
+            action: match route.spec.action {
+                RouteAction::Aggregate(_) => "aggregate",
+                RouteAction::Forward | RouteAction::Tcp { .. } => "",
+                RouteAction::Redirect(_) => "redirect",
+                RouteAction::Respond(_) => "direct response",
+            },
+            policies: explainer.policies(route),
+            targets: explainer.targets(route).into_iter().map(TargetRow::new).collect(),
+            timeout: Quantity(
+                timeout.map(|it| it.duration().as_micros() as f64),
+                DisplayUnit::Micros,
+            ),
+            stats: is_named.then(|| traffic.stats(&traffic.sum(|_, name| name == route.name))),
+        }
+    }
+}
+
+impl TargetRow {
+    fn new(target: ExplainedTarget) -> Self {
+        let (app, service) = target.service.split_once('/').unwrap_or_default();
+        Self {
             app: app.to_owned(),
             service: service.to_owned(),
-            share: Quantity(
-                Some(f64::from(target.weight) / total_weight as f64),
-                DisplayUnit::Ratio,
-            ),
-            ready: cluster.endpoints.len(),
-            unready_reasons: cluster.unready_reasons.clone(),
+            share: Quantity(Some(target.share), DisplayUnit::Ratio),
+            ready: target.ready,
+            unready_reasons: target.unready,
         }
-    });
-    targets.collect()
+    }
 }
 
-/// Routes `url` as the gateway would, without sending a request. A bare path uses the app's own
-/// host.
-fn test_url(routes: &GatewayRoutes, url: &str, app: &str) -> Result<RouteTest, String> {
-    let url = url.split('#').next().unwrap_or_default();
-    let url = match url {
-        _ if url.starts_with('/') => format!("http://{app}.localhost{url}"),
-        _ if url.split(['/', '?']).next().is_some_and(|first| first.ends_with(':')) => {
-            url.to_owned()
+impl RouteTest {
+    fn new(explainer: &RouteExplainer<'_>, request: &ExplainRequest) -> Self {
+        let explanation = match explainer.explain(request) {
+            Ok(explanation) => explanation,
+            Err(error) => return Self { verdict: Prose(error.to_string()), ..Self::default() },
+        };
+        let verdict = match (explanation.route, explanation.targets.first()) {
+            (Some(route), _) => format!("Route `{route}` matches."),
+            (None, Some(to)) => format!("The host name of service `{}` matches.", to.service),
+            (None, None) => "No route serves this request.".to_owned(),
+        };
+        let listener = explanation.listener.as_deref().unwrap_or("none serves HTTPS");
+        let mut reasons = vec![format!("Listener: {listener}")];
+        reasons.extend(explanation.policies.iter().map(|policy| format!("Policy {policy}")));
+        reasons.extend(explanation.rewrite.map(|rewrite| format!("Rewrite: `{rewrite}`")));
+        reasons.push(format!("Action: {}", explanation.action));
+        reasons.extend(explanation.notes.iter().map(|note| format!("Note: {note}")));
+        Self {
+            is_served: !explanation.refused,
+            verdict: Prose(verdict),
+            reasons: reasons.into_iter().map(Prose).collect(),
+            targets: explanation.targets.into_iter().map(TargetRow::new).collect(),
         }
-        _ => format!("http://{url}"),
-    };
-    let uri: Uri = url.parse().map_err(|error| format!("`{url}` is not a valid URL: {error}."))?;
-    let rejected = |error: synod_routing::BadRequestError| {
-        format!("The gateway returns {}: {error}.", error.status())
-    };
-    let host = RequestHost::parse(uri.host().unwrap_or_default()).map_err(rejected)?;
-    let normalized = normalize(uri.path()).map_err(rejected)?;
-    let (host, path, table) = (host.name(), as_matched(&normalized), routes.public());
-    let mut reasons = Vec::new();
-    if path != uri.path() {
-        reasons.push(format!("The path is matched as `{path}`."));
-    }
-    let winner = table.find(host, &path);
-    if let Some(winner) = winner {
-        table.check_slashes(host, &normalized, winner).map_err(rejected)?;
-        reasons.push(format!(
-            "Its host `{}` matches `{host}`, and `{path}` is at or below its path `{}`.",
-            winner.host, winner.path
-        ));
-    }
-    let others =
-        table.routes().filter(|route| winner.is_none_or(|winner| !std::ptr::eq(winner, *route)));
-    for other in others.filter(|route| route.host.matches(host)) {
-        let name = route_label(routes, other);
-        reasons.push(match winner {
-            Some(winner) if has_path_prefix(&path, &other.path) && other.host == winner.host => {
-                format!("{name} also matches, but its path `{}` is shorter.", other.path)
-            }
-            _ if has_path_prefix(&path, &other.path) => {
-                format!("{name} also matches, but its host `{}` is less specific.", other.host)
-            }
-            _ => format!(
-                "{name} matches the host, but the path is not below `{}` by whole segments.",
-                other.path
-            ),
-        });
-    }
-    if winner.is_none() && !table.routes().any(|route| route.host.matches(host)) {
-        reasons.push(format!(
-            "No rule matches the host `{host}`. A route's host is `{app}.localhost` unless it \
-             sets `host`."
-        ));
-    }
-    Ok(RouteTest {
-        verdict: Prose(
-            winner.map_or("No rule matches: the gateway returns 404.".to_owned(), |winner| {
-                format!("{} matches.", route_label(routes, winner))
-            }),
-        ),
-        reasons: reasons.into_iter().map(Prose).collect(),
-        targets: winner.map(|winner| targets(routes, winner)).unwrap_or_default(),
-    })
-}
-
-fn route_label(routes: &GatewayRoutes, route: &HttpRoute) -> String {
-    let first = targets(routes, route).into_iter().next();
-    let (app, service) = first.map(|target| (target.app, target.service)).unwrap_or_default();
-    match route.name.is_empty() {
-        true => format!("The host name of service `{app}/{service}`"),
-        false => format!("Route `{app}/{}`", route.name),
     }
 }

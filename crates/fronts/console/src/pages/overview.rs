@@ -66,10 +66,11 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     let other_failing_apps = others.into_iter().filter_map(|cause| cause.app).collect();
     let problems: Vec<_> =
         causes.into_iter().map(|cause| ProblemCard::new(cause, &frame, &history)).collect();
-    let port = console.deps.gateway_port;
-    let routes = app.routes.values().filter(|route| !route.host.contains('*'));
+    let (port, listeners) = (console.deps.gateway_port, &console.deps.gateway_listen);
+    let routes =
+        app.routes.values().filter(|it| !it.is_tcp() && it.host != "*" && !it.path.contains('{'));
     let links = routes
-        .map(|route| (route.name.clone(), format!("{}:{port}{}", route.host, route.path)))
+        .filter_map(|it| Some((it.name.clone(), synod_routing::route_url(it, port, listeners)?)))
         .collect();
     let marks = changes::marks(&console, &frame, None).await?;
     let charts = traffic.charts(None, &marks);

@@ -99,6 +99,8 @@ async fn apps(checker: &mut ContractChecker<'_>) {
     for path in ["/health", "/version", "/apps", "/usage?app=shop", "/services?app=shop"] {
         checker.call(&format!("GET {path}"), 200).await;
     }
+    let request = json!({ "method": "GET", "url": "shop.localhost", "headers": ["a: b"] });
+    checker.send("POST /routes/explain", request, 200).await;
     assert_ne!(checker.call("GET /prometheus/targets?app=bank", 200).await, json!([]));
     for path in ["", "/watch", "/addresses", "/environment", "/manifest", "/logs?tail=1"] {
         checker.call(&format!("GET /apps/shop{path}"), 200).await;

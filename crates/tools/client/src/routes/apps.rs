@@ -6,8 +6,8 @@ use anyhow::Result;
 use http::Method;
 use serde_json::Value;
 use synod_api::{
-    AppliedManifest, ApplyRequest, PendingWork, QuotaUsage, RestartBody, ServiceParams,
-    ServiceUrls, UsageParams, UsageSnapshot,
+    AppliedManifest, ApplyRequest, ExplainRequest, PendingWork, QuotaUsage, RestartBody,
+    RouteExplanation, ServiceParams, ServiceUrls, UsageParams, UsageSnapshot,
 };
 use synod_jobs::{AppOverview, AppStatus, ApplyPlan};
 
@@ -30,6 +30,10 @@ impl AdminClient {
     /// Returns the JSON of [`synod_api::RegistrationList`].
     pub fn list_services_json(&self, params: &ServiceParams) -> ResponseFuture<'_, Value> {
         self.fetch(with_query("/v1/services", params))
+    }
+
+    pub fn explain_route(&self, request: &ExplainRequest) -> ResponseFuture<'_, RouteExplanation> {
+        self.with_body(Method::POST, "/v1/routes/explain".to_owned(), request)
     }
 
     pub fn show_usage(&self, params: &UsageParams) -> ResponseFuture<'_, UsageSnapshot> {

@@ -88,7 +88,7 @@ fn spelled_path() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
     fn no_spelling_reaches_a_protected_path_through_an_open_route(

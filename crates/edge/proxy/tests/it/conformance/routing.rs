@@ -40,7 +40,7 @@ async fn ranks_path_then_method_then_headers_then_query() {
         c-header = { headers = { tier = "gold" }, respond.body = "header" }
         d-tie = { headers = { zone = "eu" }, respond.body = "tie" }
         e-headers = { headers = { tier = "gold", beta = "1" }, respond.body = "headers" }
-        f-method = { methods = ["POST", "PUT"], respond.body = "method" }
+        f-method = { methods = ["POST", "PUT"], cors.origins = ["*"], respond.body = "method" }
         g-path = { path = "/p", respond.body = "path" }
     "#;
     let gold = |line| row(line).header("Tier", "gold");
@@ -55,6 +55,11 @@ async fn ranks_path_then_method_then_headers_then_query() {
         gold("GET /").header("zone", "eu").expect("/text", "header"),
         gold("GET /").header("beta", "1").expect("/text", "headers"),
         gold("PUT /").header("beta", "1").expect("/text", "method"),
+        row("OPTIONS /").status(404),
+        row("OPTIONS /")
+            .header("origin", "http://a.test")
+            .header("access-control-request-method", "POST")
+            .status(204),
         gold("POST /p").expect("/text", "path"),
     ];
     Harness::start(manifest).await.check(rows).await;
@@ -94,7 +99,11 @@ async fn rewrites_and_redirects() {
 #[tokio::test]
 async fn splits_by_weight_and_keeps_sticky_clients() {
     let manifest = r#"[route.split]
-        to = { web = 1, api = 0, canary = 1 }
+        to = [
+            { service = "web", weight = 1 },
+            { service = "api", weight = 0 },
+            { service = "canary", weight = 1 },
+        ]
         sticky = "header:user"
     "#;
     let harness = Harness::start(manifest).await;
