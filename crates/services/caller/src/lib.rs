@@ -21,8 +21,8 @@ pub const HOLD_MS_HEADER: HeaderName = HeaderName::from_static("synod-hold-ms");
 
 /// The values of `x-synod-cause` that mean that no instance has seen the request. `no_route` occurs
 /// on an open connection to a service that was just removed.
-const UNAVAILABLE_CAUSES: [&[u8]; 4] =
-    [b"connect_failed", b"no_endpoints", b"no_route", b"overloaded"];
+const UNAVAILABLE_CAUSES: [&[u8]; 5] =
+    [b"circuit_open", b"connect_failed", b"no_endpoints", b"no_route", b"overloaded"];
 const SUMMARY_CHARS_MAX: usize = 200;
 /// The time after which an unused connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
