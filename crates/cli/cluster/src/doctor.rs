@@ -10,7 +10,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
 use synod_diagnose::doctor::{
-    CheckState, DoctorFinding, certificates, cluster, disk, pbft, secrets,
+    CheckState, DoctorFinding, certificates, cluster, disk, gateway, pbft, secrets,
 };
 use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 
@@ -65,9 +65,12 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
                 if !args.endpoint.is_explicit() {
                     findings.extend(secrets::check_key_file(session.data_dir.path()));
                 }
-                let (secrets, certificates) =
-                    tokio::join!(secrets::check(&client), certificates::check(&client));
-                findings.extend(secrets.into_iter().chain(certificates));
+                let (secrets, certificates, gateway) = tokio::join!(
+                    secrets::check(&client),
+                    certificates::check(&client),
+                    gateway::check(&client)
+                );
+                findings.extend(secrets.into_iter().chain(certificates).chain(gateway));
                 findings
             }
         };

@@ -36,6 +36,8 @@ pub struct SystemProcess {
     directory: PathBuf,
     args: Vec<String>,
     main_process_only: bool,
+    /// The variables to inherit; `None` for all.
+    variables: Option<&'static [&'static str]>,
 }
 
 impl SystemProcess {
@@ -43,13 +45,19 @@ impl SystemProcess {
     /// `logs/`. A process already recorded there is adopted, whatever its arguments.
     #[must_use]
     pub fn new(name: &str, directory: PathBuf, args: Vec<String>) -> Self {
-        Self { name: name.to_owned(), directory, args, main_process_only: false }
+        Self { name: name.to_owned(), directory, args, main_process_only: false, variables: None }
     }
 
     /// Excludes descendants from supervision, for a program that may start a daemon.
     #[must_use]
     pub fn main_process_only(self) -> Self {
         Self { main_process_only: true, ..self }
+    }
+
+    /// Passes on only these variables of the current environment.
+    #[must_use]
+    pub fn inherit_only(self, variables: &'static [&'static str]) -> Self {
+        Self { variables: Some(variables), ..self }
     }
 
     /// Adopts or starts the process, and restarts it whenever it exits. Never returns.
@@ -176,6 +184,7 @@ impl SystemProcess {
 
     fn spec(&self, program: &Path, processes: &ProcessSet) -> ShimSpec {
         let mut environment: BTreeMap<String, String> = inherited_environment();
+        environment.retain(|name, _| self.variables.is_none_or(|kept| kept.contains(&&**name)));
         environment.insert(MARK_VARIABLE.to_owned(), processes.mark.clone());
         ShimSpec {
             instance: self.name.clone(),

@@ -73,8 +73,9 @@ pub use gateway::{
 };
 pub use options::ProxyOptions;
 pub use plane::{
-    ControlConnection, DaemonLiveness, DaemonRestarter, DataPlane, DataPlaneError, DataPlaneSetup,
-    DataPlaneView, FallbackProxy, RecentTraffic, SLICE_US,
+    ControlConnection, ControlSocket, CredentialPublisher, DaemonLiveness, DaemonRestarter,
+    DataPlane, DataPlaneError, DataPlaneSetup, DataPlaneView, FallbackProxy, RecentTraffic,
+    SLICE_US,
 };
 pub use proxy::{Proxy, ProxyBindError};
 pub use public_listener::{ListenerScheme, PublicListener, PublicListeners};

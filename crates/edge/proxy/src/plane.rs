@@ -7,6 +7,7 @@
 
 mod channel;
 mod control;
+mod credential_feed;
 mod fallback;
 mod hang_detector;
 mod message;
@@ -14,7 +15,8 @@ mod process;
 mod recent_traffic;
 
 pub use control::{ControlConnection, DataPlaneView};
+pub use credential_feed::CredentialPublisher;
 pub use fallback::FallbackProxy;
 pub use message::DataPlaneSetup;
-pub use process::{DaemonLiveness, DaemonRestarter, DataPlane, DataPlaneError};
+pub use process::{ControlSocket, DaemonLiveness, DaemonRestarter, DataPlane, DataPlaneError};
 pub use recent_traffic::{RecentTraffic, SLICE_US};

@@ -10,6 +10,7 @@ use http::header::{HOST, HeaderValue, USER_AGENT};
 use http::{Request, Response, Uri};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
+use synod_sys::broker::Broker;
 use synod_task::{BoxFuture, TaskKind, Tasks};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::ClientConfig;
@@ -58,6 +59,17 @@ pub fn system_tls_config() -> io::Result<Arc<ClientConfig>> {
     let config = synod_crypto::client_config(&bundle, None, &["http/1.1"])
         .map_err(|error| io::Error::other(format!("{name} is not a valid CA bundle: {error}")))?;
     Ok(CONFIG.get_or_init(|| config).clone())
+}
+
+/// A confined process cannot read the resolver's files, so its broker resolves names.
+async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let Some(broker) = Broker::current().filter(|_| host.parse::<std::net::IpAddr>().is_err())
+    else {
+        return TcpStream::connect((host, port)).await;
+    };
+    let host = host.to_owned();
+    let addresses = tokio::task::spawn_blocking(move || broker.resolve(&host, port)).await??;
+    TcpStream::connect(&*addresses).await
 }
 
 /// A client for one scheme, host and port. It follows no redirects.
@@ -130,8 +142,7 @@ impl OriginClient {
             _ => return Err(io::Error::other("the URL must start with http:// or https://")),
         };
         let host = self.origin.host().unwrap_or_default().trim_matches(['[', ']']);
-        let tcp =
-            TcpStream::connect((host, self.origin.port_u16().unwrap_or(default_port))).await?;
+        let tcp = connect_tcp(host, self.origin.port_u16().unwrap_or(default_port)).await?;
         tcp.set_nodelay(true)?;
         let stream = match tls {
             Some(config) => connect_tls(tcp, host, config).await?,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use synod_base::{ClusterId, MemberId, decode_all};
 use synod_store::StoreCapabilities;
+use synod_sys::broker::Broker;
 use synod_sys::socket::ShortPath;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -56,10 +57,8 @@ pub async fn dial(
     cluster: Option<ClusterId>,
 ) -> io::Result<NativeConnection> {
     if let Some(path) = endpoint.strip_prefix(UNIX_PREFIX) {
-        let path = ShortPath::new(Path::new(path))?;
-        let connected = async {
-            handshake(Box::new(UnixStream::connect(path.path()).await?), None, cluster).await
-        };
+        let connected =
+            async { handshake(Box::new(connect_unix(path).await?), None, cluster).await };
         return with_timeout(connected).await;
     }
     let stream = synod_dial::connect(endpoint).await?;
@@ -70,6 +69,14 @@ pub async fn dial(
         handshake(maybe_tls(stream, endpoint, security).await?, address, cluster).await
     })
     .await
+}
+
+async fn connect_unix(path: &str) -> io::Result<UnixStream> {
+    let Some(broker) = Broker::current() else {
+        return UnixStream::connect(ShortPath::new(Path::new(path))?.path()).await;
+    };
+    let path = path.to_owned();
+    UnixStream::from_std(tokio::task::spawn_blocking(move || broker.connect(&path)).await??)
 }
 
 async fn with_timeout(

@@ -9,8 +9,10 @@ compile_error!(
     "Synod supports only Linux; build it in a Linux virtual machine, a container or WSL2"
 );
 
+pub mod broker;
 pub mod cgroup;
 pub mod clock;
+pub mod confinement;
 pub mod descriptor;
 pub mod directory;
 pub mod directory_lock;

@@ -48,6 +48,9 @@ pub struct DaemonHealth {
     #[serde(flatten)]
     pub info: DaemonInfo,
     pub rejected: Vec<RejectedObject>,
+    /// Why a gateway with public listeners could not confine its process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confinement_error: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use synod_registry::{AddressStore, Registry};
 use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
 use synod_serve::ConnectionMetrics;
-use synod_store::{Cluster, KeyspaceId, Store};
+use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::Tasks;
 use synod_telemetry::Telemetry;
 use tokio::sync::{Notify, RwLock};
@@ -47,6 +47,8 @@ pub struct AdminDependencies {
     pub addresses: AddressStore,
     pub cluster: ClusterApi,
     pub daemon_info: DaemonInfo,
+    /// `None` if there is no gateway process.
+    pub gateway: Option<Arc<dyn GatewayControl>>,
     /// Returns the configuration objects that the gateway currently rejects.
     pub rejected_objects: Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync>,
     /// Returns per-service request statistics since the daemon started.
@@ -59,6 +61,16 @@ pub struct AdminDependencies {
     pub exits_when_idle: bool,
     /// Routes of other fronts, served under the same access policy.
     pub extra_routes: Router,
+}
+
+/// The daemon's link to its gateway process.
+pub trait GatewayControl: Send + Sync {
+    /// Waits until the gateway uses the stored credentials, and the routes that need them. Returns
+    /// `false` if it does not confirm that in time.
+    fn sync(&self) -> BoxFuture<'_, bool>;
+
+    /// Returns why the process is not confined, if it should be.
+    fn confinement_error(&self) -> Option<String>;
 }
 
 /// The admin API. Clones share state.
@@ -163,6 +175,17 @@ impl AdminApi {
 
     pub(crate) fn jobs(&self) -> &Jobs {
         &self.state.deps.jobs
+    }
+
+    /// Waits for [`GatewayControl::sync`]. The error is a message for the user.
+    pub(crate) async fn sync_gateway(&self) -> Result<(), &'static str> {
+        match &self.deps().gateway {
+            Some(gateway) if !gateway.sync().await => Err(
+                "the change is stored, but the gateway has not confirmed it and may still use the \
+                 old credentials; see daemon.log in the data directory",
+            ),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn deployer(&self) -> &Deployer {

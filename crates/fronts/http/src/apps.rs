@@ -105,6 +105,9 @@ pub(crate) async fn deploy(
     if has_keyspace || apply.app.sagas.values().any(|saga| saga.on.is_some()) {
         api.sagas().sync_triggers(name, api.keyspaces().get_or_create(name).await?).await?;
     }
+    if apply.app.routes.values().any(|route| route.tls.is_some() || route.policies.auth.is_some()) {
+        plan.notes.extend(api.sync_gateway().await.err().map(str::to_owned));
+    }
     Ok(plan)
 }
 

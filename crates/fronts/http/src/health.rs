@@ -10,7 +10,13 @@ use synod_task::TaskKind;
 use crate::api::AdminApi;
 
 pub(crate) async fn health(State(api): State<AdminApi>) -> Json<DaemonHealth> {
-    Json(DaemonHealth { info: api.daemon_info().clone(), rejected: api.rejected_objects() })
+    let confinement_error =
+        api.deps().gateway.as_ref().and_then(|gateway| gateway.confinement_error());
+    Json(DaemonHealth {
+        info: api.daemon_info().clone(),
+        rejected: api.rejected_objects(),
+        confinement_error,
+    })
 }
 
 pub(crate) async fn version(State(api): State<AdminApi>) -> Json<VersionResponse> {

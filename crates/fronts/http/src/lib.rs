@@ -40,6 +40,6 @@ mod targets;
 mod traces;
 mod usage;
 
-pub use api::{AdminApi, AdminDependencies, CONNECTIONS_MAX};
+pub use api::{AdminApi, AdminDependencies, CONNECTIONS_MAX, GatewayControl};
 pub use cluster::ClusterApi;
 pub use pending::change_notes;

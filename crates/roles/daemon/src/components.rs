@@ -32,6 +32,7 @@ use synod_telemetry::Telemetry;
 
 use crate::app_server::{AppRuntime, AppServer};
 use crate::data_plane::{DataPlaneHandle, GatewayExposure};
+use crate::gateway_credentials::CredentialSync;
 use crate::options::DaemonOptions;
 use crate::public_settings::PublicSettings;
 use crate::store_handle::StoreHandle;
@@ -89,13 +90,16 @@ impl DaemonComponents {
         let certificates = Certificates::new(keyspace.clone(), secrets.clone(), acme);
         let run = certificates.run(node, tasks.child());
         tasks.spawn(TaskKind::long_running("certificates").graceful(), run);
+        let credentials =
+            CredentialSync::new(keyspace.clone(), secrets.clone(), certificates.clone(), view);
+        tasks.spawn(TaskKind::long_running("gateway-credentials"), credentials.clone().run());
         let metrics = ConnectionMetrics::default();
         let data_plane = DataPlaneHandle::start(
             data_dir,
             options,
             store_handle,
             &GatewayExposure { listeners, trusted_proxies },
-            view,
+            &credentials,
             &metrics,
             &tasks,
         )
@@ -205,6 +209,7 @@ impl DaemonComponents {
             environments,
             addresses: AddressStore::for_node(Arc::clone(store), node),
             daemon_info: info.clone(),
+            gateway: Some(credentials),
             rejected_objects: rejected_callback(Arc::clone(view)),
             request_stats: request_stats_callback(Arc::clone(view)),
             usage_reader,

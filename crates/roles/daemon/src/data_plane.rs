@@ -27,6 +27,7 @@ use synod_sys::process::Process;
 use synod_task::{TaskKind, Tasks};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::gateway_credentials::CredentialSync;
 use crate::gateway_port::PortChoice;
 use crate::gateway_store::GatewayStore;
 use crate::options::DaemonOptions;
@@ -36,6 +37,17 @@ use crate::{app_server, public_settings};
 const SUPERVISOR_TASK: TaskKind = TaskKind::transient("data-plane-keeper");
 const CONTROL_TASK: TaskKind = TaskKind::long_running("data-plane").graceful();
 const RETIRE_TASK: TaskKind = TaskKind::transient("data-plane-retired");
+
+const DIRECTORY: &str = "proxy";
+/// The variables that a confined data plane inherits.
+const CONFINED_VARIABLES: &[&str] = &[
+    "LD_LIBRARY_PATH",
+    "LOCALDOMAIN",
+    "RES_OPTIONS",
+    "RUST_BACKTRACE",
+    "SSL_CERT_FILE",
+    "SYNOD_LOG",
+];
 
 /// The store socket's connection limit. Each retiring generation keeps one connection.
 const CLIENTS_MAX: usize = 64;
@@ -79,22 +91,24 @@ pub struct DataPlaneHandle {
 struct GenerationDirs {
     data_dir: PathBuf,
     directory: PathBuf,
+    /// Whether a process that is started confines itself.
+    is_confined: bool,
 }
 
 impl DataPlaneHandle {
     /// Adopts the running data plane or starts a new one. Connections queue until it serves.
-    pub async fn start(
+    pub(crate) async fn start(
         data_dir: &DataDir,
         options: &DaemonOptions,
         adopted: &StoreHandle,
         exposure: &GatewayExposure,
-        view: DataPlaneView,
+        credentials: &Arc<CredentialSync>,
         metrics: &ConnectionMetrics,
         tasks: &Tasks,
     ) -> Result<Self> {
         let dirs = GenerationDirs::new(data_dir)?;
         let tasks = tasks.child();
-        let view = Arc::new(view);
+        let view = credentials.view().clone();
         let mut running = dirs.adopt_newest(&view).await?;
         app_server::bind(data_dir, &view)?;
         let previous = view.gateway_address();
@@ -104,8 +118,11 @@ impl DataPlaneHandle {
         let (port, port_changed) = listen(data_dir, options, &view)?;
         public_settings::save(data_dir, options)?;
 
-        let store_socket = dirs.directory.join("store.sock");
-        self::store_listener(&store_socket, adopted, &tasks).await?.start(metrics, &tasks);
+        let dirs = GenerationDirs { is_confined: !public_listeners.is_empty(), ..dirs };
+        let store_socket = store_socket(data_dir);
+        self::store_listener(&store_socket, adopted, credentials, &tasks)
+            .await?
+            .start(metrics, &tasks);
         let setup = DataPlaneSetup {
             program: executable_id()?,
             node: adopted.node.clone(),
@@ -188,10 +205,10 @@ impl DataPlaneHandle {
 
 impl GenerationDirs {
     fn new(data_dir: &DataDir) -> Result<Self> {
-        let directory = data_dir.path().join("proxy");
+        let directory = data_dir.path().join(DIRECTORY);
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700).create(&directory)?;
-        Ok(Self { data_dir: data_dir.path().to_owned(), directory })
+        Ok(Self { data_dir: data_dir.path().to_owned(), directory, is_confined: false })
     }
 
     /// Returns the existing generations, oldest first.
@@ -216,7 +233,9 @@ impl GenerationDirs {
         let mut arguments = vec!["--data-dir".into(), text(&self.data_dir)?];
         arguments.extend(["proxy".into(), "--control".into(), text(&self.socket(generation))?]);
         let directory = self.directory.join(generation.to_string());
-        Ok(SystemProcess::new("proxy", directory, arguments).main_process_only())
+        arguments.extend(self.is_confined.then(|| "--confine".into()));
+        let process = SystemProcess::new("proxy", directory, arguments).main_process_only();
+        Ok(if self.is_confined { process.inherit_only(CONFINED_VARIABLES) } else { process })
     }
 
     /// Adopts the newest generation that is serving. One that was never set up exits when its
@@ -425,18 +444,25 @@ fn bind(choice: &PortChoice) -> Result<TcpListener> {
         .context("the gateway could not start")
 }
 
-/// Serves the store to the data plane, which is an ordinary client.
+pub(crate) fn store_socket(data_dir: &DataDir) -> PathBuf {
+    data_dir.path().join(DIRECTORY).join("store.sock")
+}
+
+/// Serves the store to the data plane.
 async fn store_listener(
     path: &Path,
     store_handle: &StoreHandle,
+    credentials: &Arc<CredentialSync>,
     tasks: &Tasks,
 ) -> Result<FrontServer> {
-    let front = synod_native::NativeFront::new(
-        Arc::new(GatewayStore(store_handle.store.clone())),
-        store_handle.cluster.clone(),
-        tasks,
-    )
-    .await?;
+    let store = Arc::new(GatewayStore {
+        store: store_handle.store.clone(),
+        cluster: store_handle.cluster.clone(),
+        node: store_handle.node.clone(),
+        credentials: credentials.clone(),
+        tasks: tasks.clone(),
+    });
+    let front = synod_native::NativeFront::new(store.clone(), store, tasks).await?;
     Ok(FrontServer::new(
         "data-plane",
         [FrontListener::unix(path)?],

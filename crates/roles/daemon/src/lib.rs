@@ -11,6 +11,7 @@ pub mod console;
 pub mod data_plane;
 mod events;
 mod flight_recorder;
+mod gateway_credentials;
 mod gateway_port;
 pub mod gateway_process;
 mod gateway_store;

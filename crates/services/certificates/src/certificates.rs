@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use synod_controller::{ControlKeyspace, StoreBackoff};
 use synod_crypto::SiteCertificate;
-use synod_secrets::SecretStore;
+use synod_secrets::{SecretError, SecretStore};
 use synod_store::BoxFuture;
 use synod_sys::clock::now_ms;
 use synod_task::Tasks;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use crate::hosts::{self, CertificateSource, TlsHost};
 use crate::record::CertificateRecord;
@@ -44,15 +44,17 @@ struct SharedState {
     served: watch::Sender<Option<ServedCertificates>>,
     /// The challenges that this daemon's gateway answers.
     acknowledged: watch::Sender<BTreeMap<String, String>>,
+    /// Keeps an older read from replacing a newer one in `served`.
+    reloading: Mutex<()>,
 }
 
 impl Certificates {
     /// Creates a handle, without touching the store.
     #[must_use]
     pub fn new(control: ControlKeyspace, secrets: SecretStore, acme: AcmeSettings) -> Self {
-        let (hosts, served, acknowledged) = Default::default();
+        let (hosts, served, acknowledged, reloading) = Default::default();
         let store = CertificateStore { control, secrets };
-        Self(Arc::new(SharedState { store, acme, hosts, served, acknowledged }))
+        Self(Arc::new(SharedState { store, acme, hosts, served, acknowledged, reloading }))
     }
 
     /// Issues certificates and updates [`served`](Self::served) until `tasks` is cancelled.
@@ -81,6 +83,11 @@ impl Certificates {
     #[must_use]
     pub fn served(&self) -> watch::Receiver<Option<ServedCertificates>> {
         self.0.served.subscribe()
+    }
+
+    /// Updates [`served`](Self::served) now, without waiting for a watch.
+    pub fn reload(&self) -> BoxFuture<'_, Result<(), SecretError>> {
+        Box::pin(async { self.0.reload().await.map(drop) })
     }
 
     /// Reports that the gateway has applied `served`, so that the CA may validate its challenges.
@@ -168,15 +175,21 @@ impl SharedState {
                 _ = hosts.changed() => {}
                 () = tokio::time::sleep(RELOAD_INTERVAL), if !is_complete => {}
             }
-            let hosts = hosts.borrow_and_update().clone().unwrap_or_default();
-            let states = self.store.load(&hosts, &self.acme.directory).await;
-            match &states {
-                Ok(states) => self.serve(states),
-                Err(error) => tracing::warn!(%error, "cannot read the certificates"),
+            let states = self.reload().await;
+            if let Err(error) = &states {
+                tracing::warn!(%error, "cannot read the certificates");
             }
             is_complete =
                 states.is_ok_and(|states| states.iter().all(|state| state.certificate.is_ok()));
         }
+    }
+
+    async fn reload(&self) -> Result<Vec<HostState>, SecretError> {
+        let _guard = self.reloading.lock().await;
+        let hosts = hosts::read(&**self.store.control.store(), None).await?;
+        let states = self.store.load(&hosts, &self.acme.directory).await?;
+        self.serve(&states);
+        Ok(states)
     }
 
     fn serve(&self, states: &[HostState]) {

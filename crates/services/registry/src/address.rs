@@ -36,6 +36,12 @@ impl StableAddress {
     pub fn socket_addr(self) -> SocketAddr {
         SocketAddr::new(self.host, self.port)
     }
+
+    /// Returns the node that owns the record at `key`, or `None` for a shared record.
+    #[must_use]
+    pub fn node_of(key: &str) -> Option<&str> {
+        key.strip_prefix(NODE_ADDRESSES_PREFIX)?.split('/').next()
+    }
 }
 
 impl From<SocketAddr> for StableAddress {

@@ -3,18 +3,20 @@
 mod keys;
 mod prepare;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use synod_controller::ControlKeyspace;
+use synod_controller::{ControlKeyspace, RangeWatcher};
 use synod_placement::SecretBinding;
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, KeyspaceId, Revision};
 
 pub use self::keys::RootKeyStatus;
 pub use self::prepare::{PreparedSecret, SecretChange};
 use crate::keyring::KEYRING_KEY;
-use crate::record::{SecretListing, SecretRecord, secret_key, value_context};
+use crate::record::{
+    SECRETS_PREFIX, SecretListing, SecretRecord, StoredValue, secret_key, value_context,
+};
 use crate::{SecretError, SecretInfo, SecretValue, SecretVersion};
 
 /// The secrets of all apps. Callers validate the names of apps and secrets.
@@ -128,6 +130,43 @@ impl SecretStore {
             Some((name.clone(), value.ok().flatten().map(SecretValue::new)))
         });
         Ok(values.collect())
+    }
+
+    /// Returns the name, the current and the previous value of each of `names`, at one revision.
+    /// Omits what has no value or cannot be decrypted.
+    ///
+    /// # Errors
+    /// Fails if the store or the key file cannot be read.
+    pub async fn reveal_all(
+        &self,
+        app: &str,
+        names: &BTreeSet<&str>,
+    ) -> Result<Vec<(String, SecretValue, Option<SecretValue>)>, SecretError> {
+        let listing = self.read(KeyRange::prefix(secret_key(app, ""))).await?;
+        let roots = self.root_keys().await?;
+        let named = listing.secrets.iter().filter(|((_, name), _)| names.contains(name.as_str()));
+        let values = named.filter_map(|((_, name), record)| {
+            let decrypt = |stored: &StoredValue| {
+                let context = value_context(app, name, stored.version);
+                listing
+                    .keyring
+                    .decrypt(&roots, &context, &stored.ciphertext)
+                    .ok()?
+                    .map(SecretValue::new)
+            };
+            let previous = record.previous.as_ref().and_then(decrypt);
+            Some((name.clone(), decrypt(record.current.as_ref()?)?, previous))
+        });
+        Ok(values.collect())
+    }
+
+    /// Watches the secrets of all apps.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn watch(&self) -> Result<RangeWatcher, SecretError> {
+        let (store, keyspace) = (self.control.store().clone(), self.control.id().await?);
+        Ok(RangeWatcher::new(store, keyspace, [KeyRange::prefix(SECRETS_PREFIX)]))
     }
 
     /// Returns an empty record for a secret that never existed.

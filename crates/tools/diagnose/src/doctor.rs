@@ -3,6 +3,7 @@
 pub mod certificates;
 pub mod cluster;
 pub mod disk;
+pub mod gateway;
 mod maintenance;
 pub mod pbft;
 mod poll;

@@ -87,7 +87,7 @@ fn expect_echo(stream: &mut TcpStream) {
     assert_eq!(&byte, b"x");
 }
 
-fn connect(port: u16, initial_data: &str) -> TcpStream {
+pub(crate) fn connect(port: u16, initial_data: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("connect");
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
     stream.write_all(initial_data.as_bytes()).expect("write to socket");

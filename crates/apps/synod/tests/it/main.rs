@@ -12,6 +12,7 @@ mod completion;
 mod concurrent_commands;
 mod config_commands;
 mod config_sources;
+mod confinement;
 mod console;
 mod current_app;
 mod data_plane;

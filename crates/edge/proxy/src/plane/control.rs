@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::channel::{ControlReceiver, ControlSender, connect};
+use super::credential_feed::CredentialPublisher;
 use super::fallback::FallbackProxy;
 use super::hang_detector::HangDetector;
 use super::message::{DataPlaneSetup, ToDaemon, ToPlane};
@@ -71,6 +72,8 @@ pub struct DataPlaneView {
     on_spans: OnSpans,
     /// Whether a data plane is accepting on the listeners.
     is_serving: watch::Sender<bool>,
+    credentials: CredentialPublisher,
+    confinement_error: Mutex<Option<String>>,
 }
 
 /// A connection to a data plane.
@@ -80,6 +83,9 @@ pub struct ControlConnection {
     receiver: ControlReceiver,
     setup: Option<DataPlaneSetup>,
     is_retired: bool,
+    /// Whether the data plane takes credentials, and has no feed from this daemon yet.
+    needs_feed: bool,
+    confinement_error: Option<String>,
 }
 
 impl DataPlaneView {
@@ -101,6 +107,8 @@ impl DataPlaneView {
             }),
             on_spans: Box::new(drop),
             is_serving: watch::Sender::new(false),
+            credentials: CredentialPublisher::new(),
+            confinement_error: Mutex::default(),
         }
     }
 
@@ -108,6 +116,17 @@ impl DataPlaneView {
     #[must_use]
     pub fn with_spans(self, callback: impl Fn(Vec<RequestSpan>) + Send + Sync + 'static) -> Self {
         Self { on_spans: Box::new(callback), ..self }
+    }
+
+    #[must_use]
+    pub fn credentials(&self) -> &CredentialPublisher {
+        &self.credentials
+    }
+
+    /// Returns why the current data plane is not confined, if it should be.
+    #[must_use]
+    pub fn confinement_error(&self) -> Option<String> {
+        self.confinement_error.lock().clone()
     }
 
     /// Returns the request statistics since this daemon started.
@@ -310,11 +329,25 @@ impl ControlConnection {
             }
         };
         match hello {
-            Some(ToDaemon::Hello { setup, is_retired, can_observe }) => {
+            Some(ToDaemon::Hello {
+                setup,
+                is_retired,
+                can_observe,
+                takes_credentials,
+                confinement_error,
+            }) => {
                 if can_observe {
                     sender.send(&ToPlane::Observe, None).await?;
                 }
-                Ok(Self { plane_number, sender, receiver, setup, is_retired })
+                Ok(Self {
+                    plane_number,
+                    sender,
+                    receiver,
+                    setup,
+                    is_retired,
+                    needs_feed: takes_credentials,
+                    confinement_error,
+                })
             }
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
         }
@@ -340,6 +373,7 @@ impl ControlConnection {
     pub async fn start(&mut self, setup: DataPlaneSetup, view: &DataPlaneView) -> io::Result<()> {
         let detector = HangDetector::new(self.sender.peer_pid());
         let listeners = view.listeners()?;
+        self.open_feed(view).await?;
         let sent = async {
             for (name, socket) in listeners {
                 self.sender.send(&ToPlane::Listener { name }, Some(socket.as_fd())).await?;
@@ -382,7 +416,16 @@ impl ControlConnection {
     /// # Errors
     /// Fails if the data plane exits first.
     pub async fn adopt(&mut self, view: &DataPlaneView) -> io::Result<()> {
+        self.open_feed(view).await?;
         receive_until_started(self.plane_number, &mut self.receiver, view).await
+    }
+
+    async fn open_feed(&mut self, view: &DataPlaneView) -> io::Result<()> {
+        if !std::mem::take(&mut self.needs_feed) {
+            return Ok(());
+        }
+        let feed = view.credentials.open_feed()?;
+        self.sender.send(&ToPlane::Credentials, Some(feed.as_fd())).await
     }
 
     /// Updates `view` from the data plane's messages, and kills the data plane if it hangs. It must
@@ -395,6 +438,10 @@ impl ControlConnection {
         view: &'a DataPlaneView,
     ) -> BoxFuture<'a, io::Result<Infallible>> {
         Box::pin(async move {
+            if let Some(error) = &self.confinement_error {
+                tracing::warn!("{error}");
+            }
+            view.confinement_error.lock().clone_from(&self.confinement_error);
             let detector = HangDetector::new(self.sender.peer_pid());
             loop {
                 tokio::select! {
@@ -438,6 +485,9 @@ impl ControlConnection {
     /// last connection.
     pub fn retire(mut self, view: &DataPlaneView) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            if let Err(error) = self.open_feed(view).await {
+                tracing::warn!(%error, "failed to send credentials to a retiring data plane");
+            }
             if self.sender.send(&ToPlane::Retire, None).await.is_ok() {
                 while let Ok(Some(message)) = self.receiver.receive().await {
                     match message {
@@ -518,8 +568,15 @@ mod tests {
         let (plane, _theirs) = split(theirs);
         plane.send(&ToDaemon::Started, None).await.expect("send message");
         let (sender, receiver) = split(ours);
-        let mut control =
-            ControlConnection { plane_number: 1, sender, receiver, setup: None, is_retired: false };
+        let mut control = ControlConnection {
+            plane_number: 1,
+            sender,
+            receiver,
+            setup: None,
+            is_retired: false,
+            needs_feed: false,
+            confinement_error: None,
+        };
         control.adopt(&view).await.expect("adopt data plane");
         assert!(view.listeners().expect("duplicate listeners").is_empty());
     }

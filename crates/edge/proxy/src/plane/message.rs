@@ -1,7 +1,7 @@
 //! The control protocol between a daemon and its data plane.
 //!
-//! After an upgrade, the new daemon controls the old data plane. `ToDaemon` and `ToPlane::Retire`
-//! may therefore only be extended, with defaults for new fields.
+//! After an upgrade, the new daemon controls the old data plane. `ToDaemon`, `ToPlane::Retire` and
+//! the credentials may therefore only be extended, with defaults for new fields.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -35,6 +35,9 @@ pub(super) enum ToPlane {
     /// Start serving the routes in the store.
     #[serde(rename = "begin")]
     Start(DataPlaneSetup),
+    /// Receive credentials on the attached socket. Sent only if [`ToDaemon::Hello`] announced
+    /// support.
+    Credentials,
     /// Keep the attached listener, which is the daemon's own, for the next daemon.
     #[serde(rename = "keep")]
     KeepDaemonListener,
@@ -72,6 +75,12 @@ pub(super) enum ToDaemon {
         /// Whether the data plane supports [`ToPlane::Observe`].
         #[serde(default)]
         can_observe: bool,
+        /// Whether the data plane supports [`ToPlane::Credentials`].
+        #[serde(default)]
+        takes_credentials: bool,
+        /// Set if the process should be confined, and is not.
+        #[serde(default)]
+        confinement_error: Option<String>,
     },
     /// Carries the listener that was kept for a previous daemon.
     #[serde(rename = "kept")]

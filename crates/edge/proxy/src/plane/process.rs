@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use synod_base::Backoff;
 use synod_remote::RemoteStore;
 use synod_store::{BoxFuture, Error as StoreError, Revision};
@@ -23,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use super::channel::{ControlReceiver, ControlSender, split};
+use super::credential_feed::CredentialFeed;
 use super::message::{DataPlaneSetup, ToDaemon, ToPlane};
 use crate::{
     FailedConnection, Gateway, GatewayOptions, GatewayStartError, InheritedListeners,
@@ -64,7 +66,7 @@ pub enum DataPlaneError {
 }
 
 /// The state of a daemon that is not connected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DaemonLiveness {
     /// The daemon died and should be restarted.
     Died,
@@ -86,13 +88,39 @@ pub trait DaemonRestarter: Sync {
     fn is_needed(&self) -> bool;
 }
 
+/// A data plane's listening socket.
+pub struct ControlSocket {
+    path: PathBuf,
+    id: (u64, u64),
+    listener: std::os::unix::net::UnixListener,
+}
+
+impl ControlSocket {
+    /// Replaces the socket at `path`. This needs no runtime.
+    ///
+    /// # Errors
+    /// Fails if the socket cannot be created.
+    pub fn bind(path: &Path) -> io::Result<Self> {
+        match fs::remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let listener = std::os::unix::net::UnixListener::bind(ShortPath::new(path)?.path())?;
+        listener.set_nonblocking(true)?;
+        Ok(Self { path: path.to_owned(), id: file_id(&fs::metadata(path)?), listener })
+    }
+}
+
 /// A data plane, either serving or waiting for its daemon.
 pub struct DataPlane {
     socket: PathBuf,
     /// The device and inode of `socket` when this process created it.
     socket_id: (u64, u64),
     listener: UnixListener,
+    confinement_error: Option<String>,
     tasks: Tasks,
+    /// The parent of the task that receives credentials.
+    feed_tasks: Tasks,
     serving: Option<RunningGateway>,
     /// Whether a successor has taken over. A retired data plane still reports its progress to later
     /// daemons.
@@ -104,7 +132,7 @@ pub struct DataPlane {
 
 struct RunningGateway {
     setup: DataPlaneSetup,
-    gateway: Gateway,
+    gateway: Arc<Gateway>,
 }
 
 impl DataPlane {
@@ -114,16 +142,26 @@ impl DataPlane {
     /// # Errors
     /// Fails if the socket cannot be created.
     pub fn new(socket: &Path, tasks: Tasks) -> io::Result<Self> {
-        match fs::remove_file(socket) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let listener = UnixListener::bind(ShortPath::new(socket)?.path())?;
+        Self::with_socket(ControlSocket::bind(socket)?, None, tasks)
+    }
+
+    /// Like [`new`](Self::new), for a process that confined itself after it bound the socket. Each
+    /// daemon is told of `confinement_error`.
+    ///
+    /// # Errors
+    /// Fails if the socket cannot be registered with the runtime.
+    pub fn with_socket(
+        socket: ControlSocket,
+        confinement_error: Option<String>,
+        tasks: Tasks,
+    ) -> io::Result<Self> {
         let failures = mpsc::channel(FAILURE_QUEUE_SIZE);
         Ok(Self {
-            socket: socket.to_owned(),
-            socket_id: file_id(&fs::metadata(socket)?),
-            listener,
+            socket: socket.path,
+            socket_id: socket.id,
+            listener: UnixListener::from_std(socket.listener)?,
+            confinement_error,
+            feed_tasks: tasks.child(),
             tasks,
             serving: None,
             is_retired: false,
@@ -212,8 +250,11 @@ impl DataPlane {
     /// plane replaced the socket before this one started serving. Two may be spawned at once when a
     /// daemon dies.
     fn is_socket_valid(&self) -> bool {
-        fs::metadata(&self.socket)
-            .is_ok_and(|metadata| self.serving.is_some() || file_id(&metadata) == self.socket_id)
+        match fs::metadata(&self.socket) {
+            Ok(metadata) => self.serving.is_some() || file_id(&metadata) == self.socket_id,
+            // Without its capabilities, root cannot search other users' directories.
+            Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
+        }
     }
 
     /// Handles one daemon's commands and sends it updates. Returns `false` when the daemon
@@ -224,7 +265,13 @@ impl DataPlane {
         receiver: &mut ControlReceiver,
     ) -> Result<bool, DataPlaneError> {
         let setup = self.serving.as_ref().map(|serving| serving.setup.clone());
-        let hello = ToDaemon::Hello { setup, is_retired: self.is_retired, can_observe: true };
+        let hello = ToDaemon::Hello {
+            setup,
+            is_retired: self.is_retired,
+            can_observe: true,
+            takes_credentials: true,
+            confinement_error: self.confinement_error.clone(),
+        };
         let daemon_listener =
             self.daemon_listener.lock().as_ref().map(TcpListener::try_clone).transpose()?;
         let mut is_connected = sender.send(&hello, None).await.is_ok();
@@ -238,7 +285,7 @@ impl DataPlane {
         let mut inherited = InheritedListeners::new();
         let mut reporter =
             self.serving.as_ref().map(|serving| GatewayReporter::new(&serving.gateway));
-        let mut traffic_ticks = None;
+        let (mut traffic_ticks, mut first_feed) = (None, None);
         loop {
             if let (Some(reporter), Some(serving)) = (&mut reporter, &self.serving)
                 && reporter.send(sender, &serving.gateway).await.is_err()
@@ -271,6 +318,15 @@ impl DataPlane {
                 }
             };
             match command {
+                Ok(Some(ToPlane::Credentials)) => {
+                    let feed = CredentialFeed::new(receiver.take_descriptor()?)?;
+                    // The previous daemon's feed may still hold an older value.
+                    std::mem::replace(&mut self.feed_tasks, self.tasks.child()).cancel();
+                    match &self.serving {
+                        Some(serving) => feed.spawn(serving.gateway.clone(), &self.feed_tasks),
+                        None => first_feed = Some(feed),
+                    }
+                }
                 Ok(Some(ToPlane::KeepDaemonListener)) => {
                     *self.daemon_listener.lock() = Some(receiver.take_descriptor()?.into());
                 }
@@ -278,11 +334,13 @@ impl DataPlane {
                     inherited.insert(name, TcpListener::from(receiver.take_descriptor()?));
                 }
                 Ok(Some(ToPlane::Start(setup))) => {
-                    let start = self.start_gateway(setup, std::mem::take(&mut inherited));
+                    let Some(feed) = first_feed.take() else { return Ok(false) };
+                    let start = self.start_gateway(setup, std::mem::take(&mut inherited), feed);
                     let serving = tokio::select! {
                         serving = start => serving?,
                         () = respond_to_pings(sender, receiver) => return Ok(false),
                     };
+                    let Some(serving) = serving else { return Ok(false) };
                     reporter = Some(GatewayReporter::new(&serving.gateway));
                     self.serving = Some(serving);
                 }
@@ -306,11 +364,14 @@ impl DataPlane {
         }
     }
 
+    /// Returns `None` if the daemon exits before it has sent the credentials.
     async fn start_gateway(
         &self,
         setup: DataPlaneSetup,
         inherited: InheritedListeners,
-    ) -> Result<RunningGateway, DataPlaneError> {
+        mut feed: CredentialFeed,
+    ) -> Result<Option<RunningGateway>, DataPlaneError> {
+        let Ok(credentials) = feed.receive().await else { return Ok(None) };
         let address = format!("unix:{}", setup.store.display());
         let mut store = synod_remote::RemoteOptions::new([address]);
         store.tasks = self.tasks.child();
@@ -321,6 +382,7 @@ impl DataPlane {
         options.proxy.trusted_proxies = setup.trusted_proxies.parse().unwrap_or_default();
         options.proxy.public_listeners =
             setup.public_listeners.join(",").parse().unwrap_or_default();
+        options.proxy.credentials = credentials;
         let failure_tx = self.failure_channel.0.clone();
         let on_failure = move |failure: FailedConnection<'_>| {
             // A dropped report is harmless, because a failing instance is reported again.
@@ -333,7 +395,10 @@ impl DataPlane {
         options.proxy.on_failed_connection = Some(OnFailedConnection::new(on_failure));
         let gateway =
             Gateway::start_with_listeners(store, options, inherited, self.tasks.child()).await?;
-        Ok(RunningGateway { setup, gateway })
+        let gateway = Arc::new(gateway);
+        feed.confirm().await;
+        feed.spawn(gateway.clone(), &self.feed_tasks);
+        Ok(Some(RunningGateway { setup, gateway }))
     }
 }
 

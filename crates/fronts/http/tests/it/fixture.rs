@@ -102,6 +102,7 @@ impl ApiFixture {
                 api_port: None,
                 started_ms: 1,
             },
+            gateway: None,
             rejected_objects: Arc::new(|| {
                 let (object, reason) = ("route shop/web".into(), "its host is taken".into());
                 vec![RejectedObject { object, reason }]
