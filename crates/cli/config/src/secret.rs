@@ -87,8 +87,8 @@ async fn execute(
 
 async fn list(context: SecretContext<'_>, target: &TargetApp) -> Result<Exit> {
     let list = target.api().list_secrets().await?;
-    let mut table = Table::new(["NAME", "VERSION", "STATE", "CHANGED", "SERVICES"]);
-    for SecretOverview { info, services } in &list.secrets {
+    let mut table = Table::new(["NAME", "VERSION", "STATE", "CHANGED", "SERVICES", "ROUTES"]);
+    for SecretOverview { info, services, routes } in &list.secrets {
         let state = match info.previous {
             _ if !info.readable => "key missing".to_owned(),
             Some(previous) => format!("rotating from {previous}"),
@@ -96,9 +96,19 @@ async fn list(context: SecretContext<'_>, target: &TargetApp) -> Result<Exit> {
         };
         let changed = format_time_ms(info.note.at_ms);
         table.add_row(
-            [info.name.clone(), info.version.to_string(), state, changed, services.join(",")]
-                .map(Into::into),
+            [
+                info.name.clone(),
+                info.version.to_string(),
+                state,
+                changed,
+                services.join(","),
+                routes.join(","),
+            ]
+            .map(Into::into),
         );
+    }
+    if list.secrets.iter().all(|secret| secret.routes.is_empty()) {
+        table.hide_column("ROUTES");
     }
     if list.secrets.is_empty() {
         return context.report(&list, &format!("{} has no secrets", target.app));

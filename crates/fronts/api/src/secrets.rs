@@ -18,6 +18,9 @@ pub struct SecretOverview {
     pub info: SecretInfo,
     /// The services that use the secret. Empty while the app is down.
     pub services: Vec<String>,
+    /// The routes that use the secret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,6 +63,9 @@ pub struct SecretChangeResponse {
     pub release: Option<u64>,
     /// The services that get the change.
     pub services: Vec<String>,
+    /// The routes that get the change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use synod_deploy::DeployRequest;
 use synod_jobs::ApplyParams;
 use synod_jobs::format::NEWEST_FORMAT;
 use synod_rest::{Problem, ProblemKind, is_valid_name};
-use synod_spec::App;
+use synod_spec::{App, Auth};
 use synod_sys::clock::now_ms;
 
 mod values;
@@ -86,8 +86,11 @@ fn check(app: &App) -> Result<(), String> {
     for (name, route) in &app.routes {
         check_name("route", name)?;
         check_key_matches_name("route", name, &route.name)?;
-        for target in &route.to {
-            check_service_exists(app, &target.service, &format!("route {name} leads to"))?;
+        for service in route.service_names() {
+            check_service_exists(app, service, &format!("route {name} leads to"))?;
+        }
+        if route.policies.auth == Some(Auth::default()) {
+            return Err(format!("the auth of route {name} must have a method"));
         }
     }
     for (name, subscription) in &app.subscriptions {

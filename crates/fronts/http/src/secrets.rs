@@ -30,7 +30,7 @@ routes! {
         list_secrets: get "/v1/apps/{app}/secrets" => list;
         /// Set a secret's value
         set_secret: post "/v1/apps/{app}/secrets/{name}" => set;
-        /// Remove a secret that no service uses
+        /// Remove a secret that no service or route uses
         remove_secret: delete "/v1/apps/{app}/secrets/{name}" => remove;
         /// List a secret's versions
         show_secret_history: get "/v1/apps/{app}/secrets/{name}/history" => history;
@@ -57,7 +57,8 @@ async fn list(
     let secrets = infos.into_iter().map(|info| {
         let services = running.iter().flat_map(|app| &app.services);
         let users = services.filter(|(_, service)| service.secret_names().contains(&*info.name));
-        SecretOverview { services: users.map(|(name, _)| name.clone()).collect(), info }
+        let routes = running.iter().flat_map(|app| app.routes_using_secret(&info.name)).collect();
+        SecretOverview { services: users.map(|(name, _)| name.clone()).collect(), routes, info }
     });
     Ok(Json(SecretList { secrets: secrets.collect() }))
 }
@@ -123,6 +124,7 @@ async fn commit(
         changed: outcome.is_changed,
         release: outcome.release,
         services: outcome.services.into_values().flatten().collect(),
+        routes: outcome.routes,
     }))
 }
 

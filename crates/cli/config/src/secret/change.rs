@@ -132,8 +132,10 @@ impl ChangeArgs {
         if let Some(version) = response.version {
             let release = response.release.map(|number| format!(", release {number}"));
             message += &format!(" (version {version}{})", release.unwrap_or_default());
-            if !response.services.is_empty() {
-                message += &format!("\nupdating {}", response.services.join(", "));
+            let routes = response.routes.iter().map(|route| format!("route {route}"));
+            let users: Vec<_> = response.services.iter().cloned().chain(routes).collect();
+            if !users.is_empty() {
+                message += &format!("\nupdating {}", users.join(", "));
             } else if response.changed {
                 message += "\nno running service is affected";
             }

@@ -22,6 +22,12 @@ pub(super) fn check(request: &DeployRequest) -> Result<(), String> {
             .and_then(|()| check_reload(service))
             .map_err(|reason| format!("service {name}: {reason}"))?;
     }
+    for (name, route) in &app.routes {
+        let mut secrets = route.secret_names().into_iter();
+        if let Some(secret) = secrets.find(|secret| !app.secrets.contains_key(*secret)) {
+            return Err(format!("route {name}: the app declares no secret {secret:?}"));
+        }
+    }
     for name in request.configs.keys() {
         let source = app.configs.get(name).map(|config| &config.source);
         if !matches!(source, Some(ConfigSource::File(_) | ConfigSource::Value(_))) {

@@ -14,6 +14,7 @@ use super::facts::{RECENT_WINDOW, ago_us};
 
 pub(super) fn uses_values(app: &AppStatus) -> bool {
     app.services.iter().any(|service| !service.bindings.is_empty())
+        || app.routes.values().any(|route| !route.secret_names().is_empty())
 }
 
 /// Adds failed reloads and unreadable secrets to `causes`, for all services or the `selected` one.
@@ -31,8 +32,11 @@ pub(super) async fn add(
         // The diagnosis is still useful without these.
         let releases = api.list_releases().await.map(|list| list.releases).unwrap_or_default();
         let mut unreadable = api.list_secrets().await.map(|list| list.secrets).unwrap_or_default();
-        unreadable
-            .retain(|secret| !secret.info.readable && secret.services.iter().any(is_selected));
+        unreadable.retain(|secret| {
+            !secret.info.readable
+                && (secret.services.iter().any(is_selected)
+                    || selected.is_none() && !secret.routes.is_empty())
+        });
         for service in &app.services {
             causes.extend(failed_reload(service).filter(|_| is_selected(&service.name)));
             // No rollback brings back a missing key.
@@ -73,16 +77,17 @@ fn failed_reload(service: &ServiceStatus) -> Option<Cause> {
 
 fn unreadable_secret(app: &str, secret: &SecretOverview) -> Cause {
     let name = &secret.info.name;
+    let services = (!secret.services.is_empty())
+        .then(|| format!("new instances of {} cannot start", secret.services.join(", ")));
+    let routes = secret.routes.iter().map(|route| format!("route {route} needs it"));
+    let command = Some(format!("synod secret ls --app {app}"));
+    let reason = |text| Reason { text, at_ms: None, command: command.clone() };
     Cause {
         app: Some(app.to_owned()),
         service: None,
         rule: "secret-unreadable",
         problem: format!("secret {app}/{name} cannot be decrypted: the daemon lacks its root key"),
-        reasons: vec![Reason {
-            text: format!("new instances of {} cannot start", secret.services.join(", ")),
-            at_ms: None,
-            command: Some(format!("synod secret ls --app {app}")),
-        }],
+        reasons: services.into_iter().chain(routes).map(reason).collect(),
         remedy: format!(
             "add the key with `synod secret key import FILE`, or replace the value with `synod \
              secret set {name} --app {app}`"
