@@ -323,8 +323,9 @@ fn resolve_spared_targets(args: &RehearseArgs, app: &App) -> Result<BTreeSet<Str
     ensure_known("--spare", &args.spare, &services)?;
     let targets: Vec<&str> = services.iter().copied().chain(routes()).collect();
     ensure_known("--only", args.only.as_slice(), &targets)?;
-    let is_spared = |target: &synod_spec::RouteTarget| args.spare.contains(&target.service);
-    let routes = app.routes.values().filter(|route| route.to.iter().any(is_spared));
+    let is_spared = |service: &str| args.spare.iter().any(|spared| spared == service);
+    let routes =
+        app.routes.values().filter(|route| route.service_names().into_iter().any(is_spared));
     spared_targets.extend(routes.map(|route| route.name.clone()));
     Ok(spared_targets)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use synod_registry::{AddressKey, StableAddress};
-use synod_spec::{App, EndpointPart, Port, Service, Template, TemplateSegment};
+use synod_spec::{App, EndpointPart, Port, Route, Service, Template, TemplateSegment};
 use synod_sys::user::SystemUser;
 
 use crate::opentelemetry;
@@ -205,10 +205,21 @@ impl EnvironmentBuilder<'_> {
             EndpointPart::Host => address.host.to_string(),
             EndpointPart::Port => address.port.to_string(),
             EndpointPart::Url => {
-                let path = self.app.routes.get(route).map_or("", |route| &route.path);
-                format!("http://{address}{}", path.trim_end_matches('/'))
+                let route = self.app.routes.get(route);
+                let scheme = route.and_then(|route| self.tcp_scheme(route)).unwrap_or("http");
+                let path = route.map_or("", |route| &route.path);
+                let is_exact = route.is_some_and(|route| route.conditions.exact);
+                let path = if is_exact { path } else { path.trim_end_matches('/') };
+                format!("{scheme}://{address}{path}")
             }
         })
+    }
+
+    /// Returns the URL scheme of the port that a `tcp` route relays to.
+    fn tcp_scheme(&self, route: &Route) -> Option<&'static str> {
+        let target = route.to.first().filter(|_| route.is_tcp())?;
+        let service = self.app.services.get(&target.service)?;
+        Some(service.url_scheme(service.ports.iter().find(|port| port.name == target.port)?))
     }
 
     fn service(
@@ -262,7 +273,7 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use synod_spec::{Health, Kind, Protocol, Restart, Route, RouteTarget, Stop};
+    use synod_spec::{Health, Kind, Protocol, Restart, RouteTarget, Stop};
 
     use super::*;
 

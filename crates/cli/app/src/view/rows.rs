@@ -148,7 +148,8 @@ fn value_lines(service: &ServiceStatus) -> Vec<String> {
 
 impl AppRow {
     pub(crate) fn new(status: &AppStatus, gateway_port: u16) -> Self {
-        let routes = status.routes.values().filter(|route| !route.host.starts_with("*."));
+        let routes =
+            status.routes.values().filter(|route| !route.is_tcp() && !route.host.starts_with("*."));
         let urls = routes
             .map(|route| {
                 (route.name.clone(), format!("http://{}:{gateway_port}{}", route.host, route.path))

@@ -86,8 +86,10 @@ impl<'a> ProcessKiller<'a> {
                 // A route may have several services; use the first.
                 let route =
                     self.app.routes.get(name).filter(|_| !self.app.services.contains_key(name));
-                let service =
-                    route.and_then(|route| route.to.first()).map_or(name, |to| &to.service);
+                let target = route.and_then(|route| Some(&route.to.first()?.service));
+                let service = target
+                    .or_else(|| Some(&route?.calls().into_iter().next()?.service))
+                    .unwrap_or(name);
                 return self.kill_instance(service).await;
             }
         };

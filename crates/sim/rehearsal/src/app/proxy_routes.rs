@@ -8,7 +8,8 @@ use synod_agent::variable_name;
 use synod_api::ServiceUrls;
 use synod_client::AdminClient;
 use synod_spec::{
-    App, EndpointPart, Listener, Port, Protocol, SagaAction, Service, Template, TemplateSegment,
+    App, EndpointPart, Listener, Port, Protocol, Route, SagaAction, Service, Template,
+    TemplateSegment,
 };
 
 use super::{LOAD, relay};
@@ -188,7 +189,9 @@ fn target_of(segment: &TemplateSegment) -> Option<(CallTarget, EndpointPart)> {
 }
 
 fn is_http(app: &App, target: &CallTarget) -> bool {
-    let CallTarget::Service(service, port) = target else { return true };
+    let CallTarget::Service(service, port) = target else {
+        return !app.routes.get(target.name()).is_some_and(Route::is_tcp);
+    };
     let mut ports = app.services.get(service).into_iter().flat_map(|service| &service.ports);
     ports.any(|known| known.name == *port && known.protocol == Protocol::Http)
 }

@@ -14,7 +14,7 @@ use synod_http_client::{ClientBody, read_body, send_once};
 use synod_jobs::AppStatus;
 use synod_logs::{LogFilter, LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
-use synod_spec::Route;
+use synod_spec::{Route, RouteAction, RouteConditions};
 use tokio::net::TcpStream;
 
 use super::facts::{ago_us, read_lines};
@@ -224,16 +224,11 @@ fn routed_service(apps: &[AppStatus], uri: &Uri) -> Option<String> {
             Some(suffix) => host.ends_with(suffix),
             None => route.host == host,
         };
-        let path = route.path.trim_end_matches('/');
-        is_host
-            && uri
-                .path()
-                .strip_prefix(path)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        is_host && matches_get(route, uri)
     };
     let routes = apps.iter().flat_map(|app| app.routes.values().map(move |route| (app, route)));
     let routes = routes.filter(|(_, route)| matches_route(route));
-    if let Some((app, route)) = routes.max_by_key(|(_, route)| route.path.len()) {
+    if let Some((app, route)) = routes.max_by_key(|(_, route)| precedence(route)) {
         return route.to.first().map(|to| format!("{}/{}", app.app, to.service));
     }
     apps.iter().find_map(|app| {
@@ -242,6 +237,44 @@ fn routed_service(apps: &[AppStatus], uri: &Uri) -> Option<String> {
         let service = app.services.iter().find(|known| known.name == service)?;
         Some(format!("{}/{}", app.app, service.name))
     })
+}
+
+/// Returns whether a `GET` of `uri`, without special headers, meets the route's path and conditions.
+fn matches_get(route: &Route, uri: &Uri) -> bool {
+    let RouteConditions { exact, methods, headers, query } = &route.conditions;
+    let path = if *exact { &route.path } else { route.path.trim_end_matches('/') };
+    let mut segments = uri.path().split('/');
+    let is_prefix = path.split('/').all(|expected| {
+        segments.next().is_some_and(|segment| segment == expected || is_capture(route, expected))
+    });
+    let parameters =
+        || uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+    !route.is_tcp()
+        && is_prefix
+        && (!exact || segments.next().is_none())
+        && (methods.is_empty() || methods.iter().any(|method| method == "GET"))
+        && headers.is_empty()
+        && query
+            .iter()
+            .all(|(name, value)| parameters().any(|pair| pair.0 == name && pair.1 == value))
+}
+
+fn is_capture(route: &Route, segment: &str) -> bool {
+    matches!(route.action, RouteAction::Aggregate(_)) && segment.starts_with('{')
+}
+
+fn precedence(route: &Route) -> impl Ord + use<> {
+    let RouteConditions { exact, methods, query, .. } = &route.conditions;
+    let literals: Vec<_> =
+        route.path.split_terminator('/').map(|segment| !is_capture(route, segment)).collect();
+    (
+        !route.host.starts_with('*'),
+        route.host.len(),
+        *exact,
+        literals,
+        !methods.is_empty(),
+        query.len(),
+    )
 }
 
 #[cfg(test)]
