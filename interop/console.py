@@ -124,7 +124,7 @@ def from_a_red_edge_to_the_change(stage, watched):
     expect(page.get_by_role("link", name=re.compile("^order to stock: .*p99"))).to_be_visible()
     expect(page.locator(".edge.bad")).to_have_count(0)
     text = stage.manifest.read_text()
-    stage.manifest.write_text(text.replace('VERSION = "next"', 'VERSION = "next", STOCK_URL = "http://127.0.0.1:1"'))
+    stage.manifest.write_text(text.replace('VERSION = "next"', 'VERSION = "next"\nenv.STOCK_URL = "http://127.0.0.1:1"'))
     stage.up()
     expect(page.locator(".edge.bad")).to_have_attribute("aria-label", re.compile("^gateway to order-next: "))
     page.locator(".edge.bad rect").click()

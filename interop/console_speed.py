@@ -133,7 +133,7 @@ def photograph(stage: Stage, browser: Browser, folder: Path) -> None:
     with stage.load(per_second=30):
         light.wait_for_timeout(200_000)
         text = stage.manifest.read_text()
-        stage.manifest.write_text(text.replace('VERSION = "next"', 'VERSION = "next", STOCK_URL = "http://127.0.0.1:1"'))
+        stage.manifest.write_text(text.replace('VERSION = "next"', 'VERSION = "next"\nenv.STOCK_URL = "http://127.0.0.1:1"'))
         stage.up()
         light.wait_for_timeout(90_000)
         for page in [light, dark, phone]:

@@ -52,10 +52,12 @@ class Stage:
         def buy() -> None:
             while not over.wait(random.expovariate(per_second)):
                 order = {"lines": [{"sku": "sticker", "quantity": 1}], "card": random.choice(CARDS), "address": "1 Main Street"}
-                path = random.choice(["/api/goods"] * 4 + ["/api/orders", "/api/tally", None])
-                request = ("GET", path, None) if path else ("POST", "/api/orders", json.dumps(order))
-                with contextlib.suppress(OSError, http.client.HTTPException):
-                    ask(port, "shop.localhost", *request)
+                path = random.choice(["/api/goods"] * 4 + ["/api/orders", "/api/tally", "/pages/activity", None])
+                with contextlib.suppress(OSError, ValueError, KeyError, http.client.HTTPException):
+                    if path:
+                        ask(port, "shop.localhost", "GET", path)
+                    else:
+                        place(port, order)
 
         buyers = threading.Thread(target=buy)
         buyers.start()
@@ -68,11 +70,21 @@ class Stage:
 
 def ask(port: int, host: str, method: str, path: str, body: str | None = None) -> int:
     """The status of a request to the gateway."""
+    return exchange(port, host, method, path, body)[0]
+
+
+def place(port: int, order: dict) -> None:
+    """Logs in as a new customer, and orders."""
+    login = json.dumps({"name": f"buyer-{random.getrandbits(32)}"})
+    token = json.loads(exchange(port, "shop.localhost", "POST", "/api/login", login)[1])["token"]
+    exchange(port, "shop.localhost", "POST", "/api/orders", json.dumps(order), Authorization=f"Bearer {token}")
+
+
+def exchange(port: int, host: str, method: str, path: str, body: str | None, **headers: str) -> tuple[int, bytes]:
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=20)) as connection:
-        connection.request(method, path, body, {"Host": host, "Content-Type": "application/json"})
+        connection.request(method, path, body, {"Host": host, "Content-Type": "application/json", **headers})
         answer = connection.getresponse()
-        answer.read()
-        return answer.status
+        return answer.status, answer.read()
 
 
 @contextlib.contextmanager

@@ -13,6 +13,7 @@ import tempfile
 import threading
 import time
 import urllib.request
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -51,15 +52,17 @@ class Shop:
     def __init__(self):
         self.port = ps()["gateway_port"]
 
-    def request(self, path, body=None, host="shop.localhost"):
-        headers = {"Host": host, "Content-Type": "application/json"}
+    def request(self, path, body=None, host="shop.localhost", **headers):
+        headers = {"Host": host, "Content-Type": "application/json", **headers}
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"http://127.0.0.1:{self.port}{path}", data, headers)
         with urllib.request.urlopen(request, timeout=60) as response:
             return json.load(response)
 
     def order(self):
-        order = self.request("/api/orders", ORDER)
+        # Each order has its own customer, to stay within the rate limit.
+        token = self.request("/api/login", {"name": uuid.uuid4().hex})["token"]
+        order = self.request("/api/orders", ORDER, Authorization=f"Bearer {token}")
         assert order["state"] == "shipped", order
         return order
 

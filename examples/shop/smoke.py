@@ -17,6 +17,9 @@ from concurrent.futures import ThreadPoolExecutor
 GOOD_CARD = "4242 4242 4242 4242"
 DECLINED_CARD = "4000 0000 0000 0002"
 ORDERS = 200
+# The orders that one customer may place at once.
+BURST = 10
+STICKER = {"lines": [{"sku": "sticker", "quantity": 1}], "card": GOOD_CARD, "address": "1 Main Street"}
 # A tenth of the requests goes to the next version: 20 of 200 on average. Fewer than 3 or more than
 # 45 is less likely by chance than one in a million.
 NEXT_MIN, NEXT_MAX = 3, 45
@@ -28,15 +31,17 @@ SHOP = os.environ.get("ORDER_URL", "").rstrip("/")
 TALLY = os.environ.get("TALLY_URL", "").rstrip("/")
 
 
-def exchange(url, body=None):
+def exchange(url, body=None, token=None):
     """Status, headers and JSON of a GET, or of a POST if there is a body."""
     data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
+    request = urllib.request.Request(url, data, {"Content-Type": "application/json", "Accept": "application/json"})
+    if token:
+        request.add_header("Authorization", f"Bearer {token}")
     try:
         with urllib.request.urlopen(request, timeout=20) as response:
             return response.status, response.headers, json.load(response)
     except urllib.error.HTTPError as error:
-        return error.code, error.headers, json.load(error)
+        return error.code, error.headers, json.load(error) if "json" in error.headers.get_content_type() else {}
 
 
 def ask(path, body=None):
@@ -114,8 +119,7 @@ def check_soon(claim, holds):
 
 def check_split():
     # An order's own address is the one that buyers use, through the gateway.
-    wanted = {"lines": [{"sku": "sticker", "quantity": 1}], "card": GOOD_CARD, "address": "1 Main Street"}
-    address = exchange(f"{SHOP}/api/orders", wanted)[1]["Location"]
+    address = exchange(f"{SHOP}/api/orders", STICKER)[1]["Location"]
     versions = collections.Counter(exchange(address)[1]["Shop-Version"] for _ in range(ORDERS))
     known = set(versions) <= {"stable", "next"}
     split = known and NEXT_MIN <= versions["next"] <= NEXT_MAX
@@ -145,6 +149,31 @@ def check_many():
     check_soon("the order list has the newest as they are", is_listed)
 
 
+def check_customers():
+    first, second = (ask("/api/login", {"name": name})[1] for name in ("first", "second"))
+
+    def place(token):
+        return exchange(first["checkout_url"], STICKER, token)
+
+    check("an order without a token is refused", place(None)[0] == 401)
+    mixed = first["token"].rpartition(".")[0] + "." + second["token"].rpartition(".")[2]
+    check("... and so is one with a wrong signature", place(mixed)[0] == 401)
+
+    with ThreadPoolExecutor(max_workers=2 * BURST) as pool:
+        responses = list(pool.map(place, [first["token"]] * 2 * BURST))
+    statuses = collections.Counter(status for status, _, _ in responses)
+    check("a customer's orders are limited", set(statuses) == {201, 429} and statuses[201] >= BURST, dict(statuses))
+    check("... with a time to retry", all(headers["Retry-After"] for status, headers, _ in responses if status == 429))
+    status, _, placed = place(second["token"])
+    check("another customer orders, and is known by name", (status, placed.get("customer")) == (201, "second"))
+
+    def is_aggregated():
+        page = exchange(second["activity_url"])[2]
+        return placed["id"] in [one["id"] for one in page["orders"]] and page.get("tally") == tally()
+
+    check_soon("one page has the orders and the tally", is_aggregated)
+
+
 def main():
     if not (SHOP and TALLY):
         sys.exit("set ORDER_URL and TALLY_URL, or run me with `synod test`")
@@ -156,6 +185,7 @@ def main():
         check_refusals()
         check_split()
         check_many()
+        check_customers()
     except (OSError, ValueError, KeyError) as error:
         check("the shop answers", False, repr(error))
     print(f"{len(failures)} failed" if failures else "all is well")

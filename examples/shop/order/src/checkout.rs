@@ -15,6 +15,7 @@ pub(crate) struct CheckoutClient(pub(crate) JsonClient);
 /// The saga's input. Each service reads the fields that it needs.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct CheckoutInput {
+    pub(crate) customer: Option<String>,
     pub(crate) total_cents: u64,
     #[serde(flatten)]
     pub(crate) request: OrderRequest,
@@ -73,8 +74,10 @@ impl CheckoutSaga {
     /// Converts the saga to order events. A running saga only yields `Placed`, because its steps
     /// may still be undone.
     fn events(self) -> Vec<OrderEvent> {
-        let CheckoutInput { total_cents, request: OrderRequest { lines, .. } } = self.input;
-        let mut events = vec![OrderEvent::Placed { placed_ms: self.begun_ms, lines, total_cents }];
+        let CheckoutInput { customer, total_cents, request: OrderRequest { lines, .. } } =
+            self.input;
+        let mut events =
+            vec![OrderEvent::Placed { placed_ms: self.begun_ms, customer, lines, total_cents }];
         let text =
             |response: &Value, key: &str| response[key].as_str().unwrap_or_default().to_owned();
         match &*self.state {

@@ -3,12 +3,14 @@
 //!
 //! - `GET /`: the page
 //! - `GET /api/goods`: the catalog
+//! - `POST /api/login`: returns a customer's token
 //! - `POST /api/orders`: places an order, once per `Idempotency-Key`, and returns it
 //! - `GET /api/orders`: the latest orders, newest first
 //! - `GET /api/orders/{id}`: one order
 //! - `POST /sagas`: receives the end of a saga from Synod
 
 mod checkout;
+mod login;
 mod order;
 
 use std::io;
@@ -61,6 +63,7 @@ fn router(shop: ShopState) -> Router {
     Router::new()
         .route("/", get(|| async { Html(include_str!("page.html")) }))
         .route("/api/goods", get(list_goods))
+        .route("/api/login", post(login::log_in))
         .route("/api/orders", get(latest_orders).post(place_order))
         .route("/api/orders/{id}", get(get_order))
         .route("/sagas", post(on_saga_end))
@@ -82,7 +85,9 @@ async fn place_order(
     request.validate().map_err(invalid)?;
     let Json(goods) = list_goods(State(shop.clone())).await?;
     let total_cents = request.total_cents(&goods).map_err(invalid)?;
-    let input = CheckoutInput { total_cents, request };
+    // The gateway sets this header from the token. Local callers that bypass the route have none.
+    let customer = headers.get("synod-consumer").and_then(|name| name.to_str().ok());
+    let input = CheckoutInput { customer: customer.map(str::to_owned), total_cents, request };
     let order = shop.checkout.place(headers.get("idempotency-key"), &input).await?;
     let location = format!("{}/api/orders/{}", shop.url, order.id);
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(order)))

@@ -10,7 +10,7 @@ const LINES_MAX: usize = 100;
 #[serde(tag = "type", content = "data")]
 pub(crate) enum OrderEvent {
     #[serde(rename = "order.placed")]
-    Placed { placed_ms: u64, lines: Vec<OrderLine>, total_cents: u64 },
+    Placed { placed_ms: u64, customer: Option<String>, lines: Vec<OrderLine>, total_cents: u64 },
     #[serde(rename = "order.reserved")]
     Reserved,
     #[serde(rename = "order.paid")]
@@ -34,6 +34,7 @@ pub(crate) struct Order {
     /// Also the name of the order's stream.
     pub(crate) id: String,
     pub(crate) placed_ms: u64,
+    pub(crate) customer: Option<String>,
     pub(crate) lines: Vec<OrderLine>,
     pub(crate) total_cents: u64,
     pub(crate) state: OrderState,
@@ -66,7 +67,8 @@ impl Order {
 
     fn apply(&mut self, event: OrderEvent) {
         self.state = match event {
-            OrderEvent::Placed { placed_ms, lines, total_cents } => {
+            OrderEvent::Placed { placed_ms, customer, lines, total_cents } => {
+                self.customer = customer;
                 (self.placed_ms, self.lines, self.total_cents) = (placed_ms, lines, total_cents);
                 OrderState::Placed
             }
