@@ -16,6 +16,7 @@ const ORIGIN_HELP: &str = r#"write "https://example.org", "https://*.example.org
 pub(super) fn read_cors(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Cors> {
     let section = ManifestSection::open(reader, node, &CORS_KEYS)?;
     let default = defaults::cors();
+    let parse_method = |text: &str| if text == "*" { Ok(text.into()) } else { parse_method(text) };
     let cors = Cors {
         origins: section.nonempty_strings("origins", parse_origin).unwrap_or(default.origins),
         methods: section.nonempty_strings("methods", parse_method).unwrap_or(default.methods),
