@@ -98,6 +98,7 @@ mod tests {
                 ("read", fs::read(&file).map(drop)),
                 ("list", fs::read_dir(dir.path()).map(drop)),
                 ("chmod", fs::set_permissions(&file, fs::Permissions::from_mode(0o600))),
+                ("mkdir", tempfile::tempdir_in(dir.path()).map(drop)),
                 ("environ", fs::read("/proc/self/environ").map(drop)),
                 ("connect", UnixStream::connect(&socket).map(drop)),
                 ("datagrams", UnixDatagram::pair().map(drop)),

@@ -38,6 +38,11 @@ const DENIED: &[c_long] = &[
     libc::SYS_removexattr,
     libc::SYS_lremovexattr,
     libc::SYS_truncate,
+    // Landlock allows opening a file for neither reading nor writing, which is enough for `fchmod`.
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_open,
+    libc::SYS_openat,
+    libc::SYS_openat2,
     // The user's kernel keyrings.
     libc::SYS_add_key,
     libc::SYS_keyctl,
