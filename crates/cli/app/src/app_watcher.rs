@@ -86,7 +86,11 @@ impl AppWatcher {
         Ok(Self {
             app: app.to_owned(),
             client: client.clone(),
-            display: LiveDisplay::new(terminal, health.info.gateway_port),
+            display: LiveDisplay::new(
+                terminal,
+                health.info.gateway_port,
+                health.info.gateway_listen,
+            ),
             statuses,
             events: DisplayEvents::new()?,
             reported_failures: BTreeSet::new(),
@@ -128,7 +132,7 @@ impl AppWatcher {
     pub(crate) async fn reopen(&mut self) -> Result<()> {
         let health = self.client.show_health().await?;
         self.statuses = self.client.app(&self.app).watch().await?;
-        self.display.set_gateway_port(health.info.gateway_port);
+        self.display.set_gateway(health.info.gateway_port, health.info.gateway_listen);
         if self.events.has_logs() {
             self.events.follow_logs(&self.client, &self.app, Timestamp::UNIX_EPOCH).await?;
         }

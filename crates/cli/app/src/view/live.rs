@@ -15,6 +15,7 @@ const LINES_MAX: usize = 20;
 pub(crate) struct LiveDisplay {
     terminal: Terminal,
     gateway_port: u16,
+    public_listeners: Vec<String>,
     /// Whether the table is redrawn in place.
     redraws: bool,
     canvas: Canvas,
@@ -25,14 +26,27 @@ pub(crate) struct LiveDisplay {
 }
 
 impl LiveDisplay {
-    pub(crate) fn new(terminal: Terminal, gateway_port: u16) -> Self {
+    pub(crate) fn new(
+        terminal: Terminal,
+        gateway_port: u16,
+        public_listeners: Vec<String>,
+    ) -> Self {
         let (redraws, canvas, printed_states) =
             (terminal.can_redraw(), Canvas::default(), BTreeMap::new());
-        Self { terminal, gateway_port, redraws, canvas, last_status: None, printed_states }
+        Self {
+            terminal,
+            gateway_port,
+            public_listeners,
+            redraws,
+            canvas,
+            last_status: None,
+            printed_states,
+        }
     }
 
-    /// Updates the port, which may change when the daemon restarts.
-    pub(crate) fn set_gateway_port(&mut self, port: u16) {
+    /// Updates the gateway's listeners, which may change when the daemon restarts.
+    pub(crate) fn set_gateway(&mut self, port: u16, public_listeners: Vec<String>) {
+        self.public_listeners = public_listeners;
         self.gateway_port = port;
     }
 
@@ -68,7 +82,7 @@ impl LiveDisplay {
     pub(crate) fn finish(&mut self, status: &AppStatus) {
         self.clear();
         let rows = self.rows(status);
-        let app = AppRow::new(status, self.gateway_port);
+        let app = AppRow::new(status, self.gateway_port, &self.public_listeners);
         // Truncate lines only on an interactive terminal.
         let width = if self.terminal.can_redraw() { self.terminal.width() } else { usize::MAX };
         let mut lines = live_table(&rows, &self.terminal, width);
@@ -99,7 +113,7 @@ impl LiveDisplay {
         if rows.is_empty() {
             return;
         }
-        let app = AppRow::new(status, self.gateway_port);
+        let app = AppRow::new(status, self.gateway_port, &self.public_listeners);
         let is_settled = status.is_settled() && status.state == AppState::Run;
         let links = if is_settled { format_links(&app, &self.terminal) } else { Vec::new() };
         let lines =
@@ -160,7 +174,7 @@ mod tests {
 
     #[test]
     fn summarizes_bulk_state_changes() {
-        let mut live = LiveDisplay::new(Terminal::new(ColorChoice::Never, false), 0);
+        let mut live = LiveDisplay::new(Terminal::new(ColorChoice::Never, false), 0, Vec::new());
         let row = |number| InstanceRow::example(&format!("web-{number}-1"), "waiting");
         let rows: Vec<_> = (0..=LINES_MAX).map(row).collect();
         assert_eq!(live.changes(&rows), ["shop: 21 instances waiting"]);

@@ -10,6 +10,7 @@ use synod_api::{DaemonHealth, RejectedObject};
 use synod_correlate::printable;
 use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus, ValueVersion};
 use synod_placement::{Bindings, Desired, JobSummary, ServiceState};
+use synod_routing::route_url;
 use synod_spec::Kind;
 
 /// The running apps, services and instances.
@@ -102,7 +103,7 @@ impl PsView {
     }
 
     pub(crate) fn new(health: DaemonHealth, apps: &[AppStatus]) -> Self {
-        let gateway_port = health.info.gateway_port;
+        let (gateway_port, listeners) = (health.info.gateway_port, &health.info.gateway_listen);
         Self {
             services: apps
                 .iter()
@@ -118,7 +119,7 @@ impl PsView {
                 .collect(),
             rejected: health.rejected,
             gateway_port: Some(gateway_port),
-            apps: apps.iter().map(|app| AppRow::new(app, gateway_port)).collect(),
+            apps: apps.iter().map(|app| AppRow::new(app, gateway_port, listeners)).collect(),
             instances: apps
                 .iter()
                 .flat_map(|app| InstanceRow::from_app(app, gateway_port))
@@ -147,13 +148,11 @@ fn value_lines(service: &ServiceStatus) -> Vec<String> {
 }
 
 impl AppRow {
-    pub(crate) fn new(status: &AppStatus, gateway_port: u16) -> Self {
-        let routes =
-            status.routes.values().filter(|route| !route.is_tcp() && !route.host.starts_with("*."));
-        let urls = routes
-            .map(|route| {
-                (route.name.clone(), format!("http://{}:{gateway_port}{}", route.host, route.path))
-            })
+    pub(crate) fn new(status: &AppStatus, gateway_port: u16, listeners: &[String]) -> Self {
+        let urls = status
+            .routes
+            .values()
+            .filter_map(|it| Some((it.name.clone(), route_url(it, gateway_port, listeners)?)))
             .collect();
         Self { app: status.app.clone(), path: status.path.clone(), state: status.state, urls }
     }
