@@ -26,7 +26,7 @@ impl CallLimits {
         // Services report an expired deadline with all kinds of errors, and often a little early.
         let ran_out = |caller| !self.is_enough(caller) && (status == 504 || elapsed >= caller / 2);
         match status {
-            ..=499 | 501 | 505.. => AttemptOutcome::Success,
+            _ if !matches!(status, 500 | 502..=504) => AttemptOutcome::Success,
             _ if waited.is_none() || self.caller.is_some_and(ran_out) => AttemptOutcome::Unknown,
             _ => AttemptOutcome::Failure,
         }

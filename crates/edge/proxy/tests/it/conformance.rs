@@ -3,7 +3,9 @@
 //! A [`Harness`] runs a gateway for the app `shop`, whose services `web`, `api` and `canary` echo
 //! their requests. A [`Row`] is one request and the expectations about it.
 
+mod aggregation;
 mod listeners;
+mod resilience;
 mod routing;
 
 use std::collections::BTreeMap;
