@@ -13,6 +13,7 @@
 //! headers, [`is_stream`] recognizes messages that may stay idle, and [`TraceContext`] identifies a
 //! request's trace.
 
+mod address_filter;
 mod bad_request;
 mod caller;
 mod cause;
@@ -40,6 +41,7 @@ mod trace_context;
 mod trusted_proxies;
 mod window_check;
 
+pub use address_filter::AddressFilter;
 pub use bad_request::BadRequestError;
 pub use caller::is_local_caller;
 pub use cause::ErrorCause;

@@ -1,9 +1,10 @@
 //! Proxies in front of the gateway whose forwarding headers are trusted.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
+use http::HeaderMap;
 use thiserror::Error;
 
 /// A list of addresses and networks, such as `127.0.0.1, 10.0.0.0/8`. An empty list trusts no peer.
@@ -28,6 +29,25 @@ impl TrustedProxies {
     pub fn contains(&self, peer: IpAddr) -> bool {
         let peer = peer.to_canonical();
         self.0.iter().any(|network| network.contains(peer))
+    }
+
+    /// Returns the nearest address that is not a trusted proxy, reading `X-Forwarded-For` from the
+    /// right. Returns the unspecified address if a trusted proxy's entry is malformed.
+    #[must_use]
+    pub fn client_address(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
+        let values = headers.get_all("x-forwarded-for").iter().rev();
+        let mut entries = values.flat_map(|value| value.as_bytes().rsplit(|&byte| byte == b','));
+        let mut client = peer;
+        while self.contains(client)
+            && let Some(entry) = entries.next()
+        {
+            let entry = str::from_utf8(entry).unwrap_or_default().trim();
+            match entry.parse().or_else(|_| entry.parse().map(|socket: SocketAddr| socket.ip())) {
+                Ok(address) => client = address,
+                Err(_) => return Ipv4Addr::UNSPECIFIED.into(),
+            }
+        }
+        client.to_canonical()
     }
 }
 

@@ -9,14 +9,11 @@ use tokio::time::Instant;
 use crate::FailedConnection;
 use crate::hold::{AttemptError, RetryWindow};
 use crate::pool::EndpointPool;
-use crate::traffic::RouteCounters;
 
 /// A cluster's connection pools and round-robin state.
 pub(crate) struct ClusterBalancer {
     pub(crate) pools: Vec<Arc<EndpointPool>>,
     pub(crate) cursor: AtomicUsize,
-    /// One entry per route that targets this cluster.
-    pub(crate) route_counters: Vec<Arc<RouteCounters>>,
     /// The time at which the cluster lost its last endpoint.
     pub(crate) empty_since: Option<Instant>,
     /// The retry window while the cluster has no endpoint.

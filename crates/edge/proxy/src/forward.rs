@@ -1,4 +1,4 @@
-//! Forwards one request: sanitize → route → pick → send → respond.
+//! Forwards one request: sanitize → route → policies → pick → send → respond.
 
 use std::fmt::Display;
 use std::pin::pin;
@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use crate::abandoned::AbandonedRequest;
 use crate::deadline::RequestDeadline;
+use crate::dispatch::{Destination, dispatch};
 use crate::downstream::Downstream;
 use crate::error_response::error_response;
-use crate::index_page;
 use crate::link::UpgradeStatus;
 use crate::outbound::{OutboundRequest, is_unsized};
 use crate::request_state::RequestState;
@@ -25,6 +25,7 @@ use crate::response_body::{ActiveRequestGuard, ProxyResponseBody, ResponseConten
 use crate::route_match::RouteMatch;
 use crate::sanitize::{SanitizedRequest, sanitize, strip_response};
 use crate::spans::{RequestInfo, SpanOutcome};
+use crate::traffic::RouteCounters;
 use crate::truncation::TruncationReporter;
 use crate::tunnel;
 
@@ -51,6 +52,7 @@ pub(crate) async fn forward(
         let result = handle(&downstream, parts, guard.state, &info, guard.route).await;
         (guard.finish(&result), result)
     };
+    let policies = state.policies.take();
     let (mut response, status) = match result {
         Ok(response) => {
             let status = response.status();
@@ -71,6 +73,8 @@ pub(crate) async fn forward(
     if status >= 500 {
         info.trace.add_response_header(response.headers_mut());
     }
+    let policies =
+        policies.map(|policies| policies.apply(&info.method, &mut response)).unwrap_or_default();
     let reporter = route.map(|route| TruncationReporter {
         downstream,
         request: info,
@@ -78,7 +82,7 @@ pub(crate) async fn forward(
         status,
         has_span,
     });
-    response.map(|content| ProxyResponseBody::new(content, reporter, in_flight))
+    response.map(|content| ProxyResponseBody::new(content, reporter, policies, in_flight))
 }
 
 /// Captures the request details for its span.
@@ -100,6 +104,9 @@ struct RecordingGuard<'a> {
 impl RecordingGuard<'_> {
     /// Records the start of the response and disarms the guard. Returns whether a span was created.
     fn finish(self, result: &Result<Response<ResponseContent>, ErrorCause>) -> bool {
+        if let Err(ErrorCause::Rejected(rejection)) = result {
+            self.counters().record_rejection(rejection.kind);
+        }
         let has_span = match result {
             Ok(response) => self.record(response.status().as_u16(), None),
             Err(cause) => self.record(cause.status(), Some((cause.code(), cause))),
@@ -112,14 +119,18 @@ impl RecordingGuard<'_> {
     fn record(&self, status: u16, cause: Option<(&'static str, &dyn Display)>) -> bool {
         let proxy = &self.downstream.proxy;
         let elapsed = self.info.started_at.elapsed();
-        let counters =
-            self.route.as_ref().map_or(&proxy.traffic.unrouted, |route| &*route.counters);
+        let counters = self.counters();
         counters.record(status, elapsed);
         let (instance, attempts) = (self.instance(), self.state.attempts);
         proxy.spans.record(
             self.info,
             &SpanOutcome { counters, instance, status, elapsed, attempts, cause },
         )
+    }
+
+    fn counters(&self) -> &RouteCounters {
+        let target = self.route.as_ref().map(|route| &*route.counters);
+        target.or(self.state.counters.as_deref()).unwrap_or(&self.downstream.proxy.traffic.unrouted)
     }
 
     fn instance(&self) -> Option<&str> {
@@ -164,14 +175,20 @@ async fn handle(
         is_websocket = link.is_upgrade_pending(request_number);
     }
     let limits = downstream.proxy.options.limits;
-    let SanitizedRequest { host, is_forwarded } =
+    let SanitizedRequest { mut host, is_forwarded } =
         sanitize(&mut parts, limits, downstream.is_trusted)?;
-    state.set_target(&host, is_forwarded);
+    state.set_target(&host, is_forwarded || downstream.is_public);
     info.trace.inject(&mut parts.headers);
-    let route = match RouteMatch::find(downstream, &parts.uri, &host) {
-        Ok(route) => last_route.insert(route),
-        Err(cause) => {
-            return index_page::serve_as_fallback(cause, &parts, &host, state, downstream);
+    let route = match dispatch(downstream, &mut parts, &mut host, state, info).await? {
+        Destination::Cluster(route) => last_route.insert(route),
+        Destination::Gateway(mut response) => {
+            state.discard_body().await;
+            if state.must_close() {
+                response
+                    .headers_mut()
+                    .insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            return Ok(*response);
         }
     };
     let upgrade = match parts.extensions.remove::<OnUpgrade>() {
@@ -213,6 +230,7 @@ async fn handle(
         outbound.state.attempts.hold_time = after;
         Err(hold_cause)
     });
+    progress.check_length()?;
     let (response, lease) = result.map_err(|cause| {
         let cause = reported_cause(cause, outbound.interrupted.take());
         // An invalid request body may be the real cause of the upstream failure.
@@ -220,7 +238,7 @@ async fn handle(
         rejection.map_or(cause, ErrorCause::BadRequest)
     })?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return switch_protocols(downstream, request_number, route, response, upgrade);
+        return switch_protocols(downstream, state, route, response, upgrade);
     }
     let (mut parts, body) = response.into_parts();
     parts.version = Version::HTTP_11;
@@ -277,7 +295,7 @@ fn has_stream_type(headers: &HeaderMap, name: &HeaderName) -> bool {
 /// connections.
 fn switch_protocols(
     downstream: &Downstream,
-    request_number: u64,
+    state: &mut RequestState,
     route: &RouteMatch,
     mut response: Response<Incoming>,
     upgrade: Option<OnUpgrade>,
@@ -288,8 +306,14 @@ fn switch_protocols(
         );
     };
     let endpoint = hyper::upgrade::on(&mut response);
-    tunnel::spawn(&downstream.tunnels, client, endpoint, downstream.counters.track_request());
-    link.resolve_upgrade(request_number, UpgradeStatus::Accepted);
+    let permit = state.policies.as_mut().and_then(|policies| policies.permit.take());
+    tunnel::spawn(
+        &downstream.tunnels,
+        client,
+        endpoint,
+        (downstream.counters.track_request(), permit),
+    );
+    link.resolve_upgrade(state.number, UpgradeStatus::Accepted);
     let (mut parts, _) = response.into_parts();
     strip_response(&mut parts).map_err(|error| route.invalid_response(error.to_string()))?;
     parts.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));

@@ -8,7 +8,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Method, Request, Response, Uri, Version};
 use http_body::Body;
 use hyper::body::Incoming;
-use synod_routing::{BadRequestError, ErrorCause, UpstreamProtocol};
+use synod_routing::{BadRequestError, ErrorCause, RouteRequest, UpstreamProtocol};
 use tokio::time::Instant;
 
 use crate::ListenerCounters;
@@ -22,7 +22,7 @@ use crate::request_body::{BodyReplay, RequestBody};
 use crate::request_state::RequestState;
 use crate::resilience::ResilientCall;
 use crate::route_match::RouteMatch;
-use crate::sanitize::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
+use crate::sanitize::parse_host;
 
 /// A response, and the connection that carries its body.
 pub(crate) type UpstreamResponse = (Response<Incoming>, ConnectionLease);
@@ -57,19 +57,10 @@ impl<'a> OutboundRequest<'a> {
         downstream: &Downstream,
         is_upgrade: bool,
     ) -> Self {
-        let mut headers = parts.headers;
-        // Any remaining forwarding headers come from a trusted proxy. Added `X-Forwarded-*` headers
-        // would contradict its `Forwarded`.
-        if !headers.contains_key(header::FORWARDED) {
-            headers.entry(X_FORWARDED_FOR).or_insert_with(|| downstream.peer_header.clone());
-            let http = HeaderValue::from_static("http");
-            headers.entry(X_FORWARDED_PROTO).or_insert(http);
-            headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
-        }
         // Retry only safe methods (RFC 9110 §9.2.1): a repeated DELETE would return 404.
         let is_retryable = state.progress.is_empty() && !is_upgrade && parts.method.is_safe();
         let reuse = if is_retryable { ReusePolicy::Any } else { ReusePolicy::Probed };
-        let Parts { method, uri, .. } = parts;
+        let Parts { method, uri, headers, .. } = parts;
         let share = if downstream.is_public { PermitShare::Limited } else { PermitShare::All };
         Self {
             is_upgrade,
@@ -128,7 +119,15 @@ impl<'a> OutboundRequest<'a> {
                 };
             // Boxed to keep this future small, since few requests are held.
             Box::pin(self.hold(error, route, &mut waiter)).await?;
-            *route = RouteMatch::find(downstream, &self.uri, &self.host)?;
+            let host = parse_host(&self.host)?;
+            let request = RouteRequest {
+                method: self.method.as_str(),
+                host: host.name(),
+                path: self.uri.path(),
+                query: self.uri.query(),
+                headers: &self.headers,
+            };
+            *route = route.reroute(downstream, &request)?;
         }
     }
 
@@ -237,6 +236,7 @@ impl<'a> OutboundRequest<'a> {
             }
             Err(error) => error,
         };
+        self.state.progress.check_length()?;
         let cause = upstream_failure(endpoint, error.error());
         match error.take_message() {
             // No part of the request was sent.

@@ -10,8 +10,10 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
+use synod_routing::{ErrorCause, RejectionKind};
 use tokio::time::{Instant, timeout};
 
+use crate::reserved_headers::ReservedHeaders;
 use crate::rewind::{RewindHandle, RewindReader};
 use crate::trailer_writer::{TrailerSlot, filter_frame};
 
@@ -26,6 +28,8 @@ pub(crate) struct RequestBody {
     gate: Option<ReadGate>,
     /// Receives the trailers if the body is sent chunked.
     trailers: Option<TrailerSlot>,
+    /// The number of bytes read.
+    length: u64,
 }
 
 enum BodySource {
@@ -42,6 +46,13 @@ struct UploadState {
     is_complete: bool,
     /// The time at which the latest frame was forwarded.
     last_sent_at: Option<Instant>,
+    length_max: Option<u64>,
+    is_too_large: bool,
+    reserved_trailers: ReservedHeaders,
+}
+
+pub(crate) fn body_too_large(max: u64) -> ErrorCause {
+    RejectionKind::BodySize.because(format!("the route accepts at most {max} bytes")).into()
 }
 
 /// Size and time limits for draining an unused body to keep its connection reusable.
@@ -57,7 +68,7 @@ impl RequestBody {
         let state = Arc::<Mutex<UploadState>>::default();
         let inner = Some(BodySource::Direct(incoming));
         (
-            Self { inner, state: Arc::clone(&state), gate: None, trailers: None },
+            Self { inner, state: Arc::clone(&state), gate: None, trailers: None, length: 0 },
             UploadProgress(Some(state)),
         )
     }
@@ -101,7 +112,7 @@ impl RequestBody {
     }
 
     pub(crate) fn empty() -> Self {
-        Self { inner: None, state: EMPTY.with(Arc::clone), gate: None, trailers: None }
+        Self { inner: None, state: EMPTY.with(Arc::clone), gate: None, trailers: None, length: 0 }
     }
 }
 
@@ -121,7 +132,13 @@ impl BodyReplay {
     /// too large to buffer.
     pub(crate) fn restart(&self) -> Option<RequestBody> {
         let inner = Some(BodySource::Replayable(self.rewind.restart()?));
-        Some(RequestBody { inner, state: Arc::clone(&self.state), gate: None, trailers: None })
+        Some(RequestBody {
+            inner,
+            state: Arc::clone(&self.state),
+            gate: None,
+            trailers: None,
+            length: 0,
+        })
     }
 }
 
@@ -133,10 +150,34 @@ impl BodySource {
 
 thread_local! {
     /// Empty bodies share one state, since their progress is never observed.
-    static EMPTY: Arc<Mutex<UploadState>> = Arc::new(Mutex::new(UploadState { is_complete: true, last_sent_at: None }));
+    static EMPTY: Arc<Mutex<UploadState>> =
+        Arc::new(Mutex::new(UploadState { is_complete: true, ..UploadState::default() }));
 }
 
 impl UploadProgress {
+    /// Makes the body fail instead of yielding more than `max` bytes.
+    pub(crate) fn limit_length(&self, max: u64) {
+        if let Some(state) = &self.0 {
+            state.lock().length_max = Some(max);
+        }
+    }
+
+    /// Fails if the body has exceeded its limit.
+    pub(crate) fn check_length(&self) -> Result<(), ErrorCause> {
+        match self.0.as_ref().map(|state| state.lock()).as_deref() {
+            Some(UploadState { is_too_large: true, length_max: Some(max), .. }) => {
+                Err(body_too_large(*max))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn reserve_trailers(&self, reserved: ReservedHeaders) {
+        if let Some(state) = &self.0 {
+            state.lock().reserved_trailers = reserved;
+        }
+    }
+
     /// Returns whether the request has no body.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -156,12 +197,12 @@ impl UploadProgress {
 
 impl Body for RequestBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.get_mut();
         if let Some(gate) = &mut this.gate {
             ready!(gate.as_mut().poll(cx));
@@ -178,12 +219,18 @@ impl Body for RequestBody {
             frame.is_trailers() || this.is_end_stream() || is_length_reached
         };
         let is_end = frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(is_last));
-        *this.state.lock() =
-            UploadState { is_complete: is_end, last_sent_at: Some(Instant::now()) };
-        Poll::Ready(match frame {
-            Some(Ok(frame)) => filter_frame(frame, this.trailers.as_ref()).map(Ok),
-            end => end,
-        })
+        let mut state = this.state.lock();
+        (state.is_complete, state.last_sent_at) = (is_end, Some(Instant::now()));
+        let Some(mut frame) = frame.transpose()? else { return Poll::Ready(None) };
+        this.length += frame.data_ref().map_or(0, |data| data.len() as u64);
+        if state.length_max.is_some_and(|max| this.length > max) {
+            (state.is_complete, state.is_too_large) = (false, true);
+            return Poll::Ready(Some(Err("the request body is too large".into())));
+        }
+        if let Some(trailers) = frame.trailers_mut() {
+            state.reserved_trailers.strip(trailers);
+        }
+        Poll::Ready(filter_frame(frame, this.trailers.as_ref()).map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {

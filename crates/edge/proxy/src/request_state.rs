@@ -13,7 +13,9 @@ use crate::downstream::Downstream;
 use crate::error_response::ErrorResponseOptions;
 use crate::link::ReaderLink;
 use crate::request_body::{RequestBody, UploadProgress};
+use crate::response_policies::ResponsePolicies;
 use crate::spans::AttemptSummary;
+use crate::traffic::RouteCounters;
 
 #[derive(Default)]
 pub(crate) struct RequestState {
@@ -23,6 +25,9 @@ pub(crate) struct RequestState {
     pub(crate) body: Option<RequestBody>,
     pub(crate) progress: UploadProgress,
     pub(crate) attempts: AttemptSummary,
+    /// Counts the request if it has a route but reaches no target.
+    pub(crate) counters: Option<Arc<RouteCounters>>,
+    pub(crate) policies: Option<Box<ResponsePolicies>>,
     /// The failure of the last attempt, while the request waits for a retry.
     pub(crate) hold_cause: Option<ErrorCause>,
     /// Whether the request is for a stream without a deadline, whose response head may arrive only
@@ -37,8 +42,8 @@ pub(crate) struct RequestState {
     pub(crate) http11_link: Option<Arc<ReaderLink>>,
     /// Whether the client waits for `100 Continue`, and so may never send the body.
     pub(crate) expects_continue: bool,
-    /// The requested host, and whether the request has forwarding headers. `None` until the request
-    /// is validated.
+    /// The requested host, and whether the request is public or has forwarding headers. `None`
+    /// until the request is validated.
     target: Option<(HeaderValue, bool)>,
 }
 
@@ -50,6 +55,8 @@ impl RequestState {
             number: downstream.link.as_ref().map_or(0, |link| link.next_request()),
             body: Some(body),
             attempts: AttemptSummary::default(),
+            counters: None,
+            policies: None,
             hold_cause: None,
             may_idle: false,
             grpc_content_type: content_type
@@ -74,6 +81,16 @@ impl RequestState {
         self.is_http1 && !self.progress.is_complete()
     }
 
+    /// Drains a small body that no endpoint will read.
+    pub(crate) async fn discard_body(&mut self) {
+        if let Some(body) = self.body.take()
+            && self.must_close()
+            && !self.expects_continue
+        {
+            body.drain().await;
+        }
+    }
+
     /// Returns the options for reporting `cause` to `peer`. First drains a small remaining body, to
     /// keep the connection usable.
     pub(crate) async fn prepare_error_response(
@@ -82,12 +99,8 @@ impl RequestState {
         peer: IpAddr,
     ) -> ErrorResponseOptions {
         let is_bad_request = matches!(cause, ErrorCause::BadRequest(_));
-        if let Some(body) = self.body.take()
-            && self.must_close()
-            && !is_bad_request
-            && !self.expects_continue
-        {
-            body.drain().await;
+        if !is_bad_request {
+            self.discard_body().await;
         }
         let close_connection = self.must_close() || self.is_http1 && is_bad_request;
         ErrorResponseOptions {

@@ -13,7 +13,9 @@ use crate::counters::GaugeGuard;
 use crate::deadline::RequestDeadline;
 use crate::drain_timer::DrainTimer;
 use crate::error_headers::grpc_truncation_trailers;
+use crate::gzip::GzipStream;
 use crate::link::ReaderLink;
+use crate::policy_chain::ConcurrencyPermit;
 use crate::pool::ConnectionLease;
 use crate::request_body::UploadProgress;
 use crate::trailer_writer::{TrailerSlot, filter_frame};
@@ -27,16 +29,25 @@ const TIMEOUT_MESSAGE: &str = "it took longer than the route's timeout";
 pub(crate) struct ProxyResponseBody {
     content: ResponseContent,
     reporter: Option<TruncationReporter>,
+    policies: BodyPolicies,
     _in_flight: ActiveRequestGuard,
+}
+
+/// The policies that last until the end of a response.
+#[derive(Default)]
+pub(crate) struct BodyPolicies {
+    pub(crate) gzip: Option<Box<GzipStream>>,
+    pub(crate) _permit: Option<ConcurrencyPermit>,
 }
 
 impl ProxyResponseBody {
     pub(crate) fn new(
         content: ResponseContent,
         reporter: Option<TruncationReporter>,
+        policies: BodyPolicies,
         in_flight: ActiveRequestGuard,
     ) -> Self {
-        Self { content, reporter, _in_flight: in_flight }
+        Self { content, reporter, policies, _in_flight: in_flight }
     }
 }
 
@@ -189,15 +200,22 @@ impl Body for ProxyResponseBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ProxyBodyError>>> {
         let this = self.get_mut();
-        match &mut this.content {
+        let mut source = || match &mut this.content {
             ResponseContent::Local(bytes) => {
                 Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))))
             }
             ResponseContent::Upstream(upstream) => upstream.poll_frame(cx, &mut this.reporter),
+        };
+        match &mut this.policies.gzip {
+            Some(gzip) => gzip.poll_frame(source),
+            None => source(),
         }
     }
 
     fn is_end_stream(&self) -> bool {
+        if let Some(gzip) = &self.policies.gzip {
+            return gzip.is_end_stream();
+        }
         match &self.content {
             ResponseContent::Local(bytes) => bytes.is_none(),
             ResponseContent::Upstream(upstream) => upstream.inner.is_end_stream(),
@@ -206,6 +224,7 @@ impl Body for ProxyResponseBody {
 
     fn size_hint(&self) -> SizeHint {
         match &self.content {
+            _ if self.policies.gzip.is_some() => SizeHint::default(),
             ResponseContent::Local(bytes) => {
                 let length = bytes.as_ref().map_or(0, Bytes::len);
                 SizeHint::with_exact(u64::try_from(length).unwrap_or(u64::MAX))

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use http::{HeaderValue, Uri};
 use synod_registry::AddressKey;
 use synod_routing::{
-    BadRequestError, ClusterIndex, ErrorCause, ListenerConfig, RequestHost, RouteTimeout,
-    as_matched, normalize,
+    ClusterIndex, ErrorCause, HttpRoute, ListenerConfig, RejectionKind, RouteIndex, RouteRequest,
+    RouteTimeout,
 };
 use synod_spec::{Listener, Route};
 
@@ -28,34 +27,65 @@ pub(crate) struct RouteMatch {
     pub(crate) timeout: Option<RouteTimeout>,
     pub(crate) counters: Arc<RouteCounters>,
     pub(crate) resilience: Option<Arc<ResilienceState>>,
+    index: RouteIndex,
+    sticky_key: Option<Box<[u8]>>,
 }
 
 impl RouteMatch {
-    pub(crate) fn find(
+    /// Picks one of the route's targets.
+    pub(crate) fn new(
+        snapshot: &Arc<ConfigSnapshot>,
+        route: &HttpRoute,
+        sticky_key: Option<Box<[u8]>>,
+        proxy: &ProxyState,
+    ) -> Result<Self, ErrorCause> {
+        let picked = match &sticky_key {
+            Some(key) => route.pick_sticky(key),
+            None => route.pick(proxy.random()),
+        };
+        let clusters = route.targets.iter().map(|target| target.cluster);
+        let mut targets = clusters.zip(&snapshot.routes.get(route.index).counters);
+        let Some((cluster, counters)) = targets.find(|(cluster, _)| Some(*cluster) == picked)
+        else {
+            return Err(ErrorCause::NoRoute {
+                host: route.host.to_string(),
+                path: route.path.clone(),
+            });
+        };
+        Ok(Self {
+            snapshot: snapshot.clone(),
+            cluster,
+            timeout: route.timeout,
+            counters: counters.clone(),
+            resilience: snapshot.resilience.get(cluster, &route.spec.policies.resilience),
+            index: route.index,
+            sticky_key,
+        })
+    }
+
+    /// Routes a held request with the newest configuration.
+    ///
+    /// Policies consume credentials and rewrite the request, so they cannot run twice. A request
+    /// that would need other policies than those it has passed is refused.
+    pub(crate) fn reroute(
+        &self,
         downstream: &Downstream,
-        uri: &Uri,
-        host: &HeaderValue,
+        request: &RouteRequest<'_>,
     ) -> Result<Self, ErrorCause> {
         let snapshot = downstream.proxy.snapshot.load_full();
-        // `OPTIONS *` has no path to normalize.
-        let normalized = if uri.path() == "*" { "*".into() } else { normalize(uri.path())? };
-        let path = as_matched(&normalized);
-        let host = RequestHost::parse(host.to_str().map_err(|_| BadRequestError::HostInvalid)?)?;
-        let no_route = || ErrorCause::NoRoute {
-            host: host.name().to_owned(),
-            path: path.clone().into_owned(),
+        let old = &self.snapshot.config.routes()[self.index.0];
+        let route = if old.spec.is_plain() {
+            Some(snapshot.resolve(&downstream.listener, request)?).filter(|new| new.spec.is_plain())
+        } else {
+            let index = snapshot.routes.index_of(&old.full_name());
+            index.map(|index| &snapshot.config.routes()[index.0]).filter(|new| {
+                let retargeted = Route { to: new.spec.to.clone(), ..Route::clone(&old.spec) };
+                new.unavailable.is_none() && *new.spec == retargeted
+            })
         };
-        let Some(ListenerConfig::Http(table)) = snapshot.config.listener(&downstream.listener)
-        else {
-            return Err(no_route());
-        };
-        let route = table.find(host.name(), &path).ok_or_else(no_route)?;
-        table.check_slashes(host.name(), &normalized, route)?;
-        let cluster = route.pick(downstream.proxy.random()).ok_or_else(no_route)?;
-        let timeout = route.timeout;
-        let counters = snapshot.counters(cluster, &route.name).clone();
-        let resilience = snapshot.resilience.get(cluster, &route.spec.policies.resilience);
-        Ok(Self { snapshot, cluster, timeout, counters, resilience })
+        let reason = "the route changed while the request waited for an instance; send it again";
+        let route = route.ok_or(RejectionKind::Unavailable.because(reason))?;
+        Self::new(&snapshot, route, self.sticky_key.clone(), &downstream.proxy)
     }
 
     /// Returns the route of a service's own address, with the resilience settings of `caller`.
@@ -70,10 +100,19 @@ impl RouteMatch {
         let ListenerConfig::Http(table) = snapshot.config.listener(&listener)? else { return None };
         let route = table.routes().next()?;
         let cluster = route.targets.first()?.cluster;
-        let counters = snapshot.counters(cluster, &route.name).clone();
+        let index = route.index;
+        let counters = snapshot.routes.get(index).counters.first()?.clone();
         let resilience =
             snapshot.resilience.get(cluster, &caller.unwrap_or(&route.spec).policies.resilience);
-        Some(Self { snapshot, cluster, timeout: None, counters, resilience })
+        Some(Self {
+            snapshot,
+            cluster,
+            timeout: None,
+            counters,
+            resilience,
+            index,
+            sticky_key: None,
+        })
     }
 
     /// Picks the next endpoint, round-robin.

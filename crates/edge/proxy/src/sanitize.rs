@@ -48,6 +48,26 @@ pub(crate) fn sanitize(
     Ok(SanitizedRequest { host, is_forwarded })
 }
 
+pub(crate) fn parse_host(host: &HeaderValue) -> Result<RequestHost<'_>, BadRequestError> {
+    RequestHost::parse(host.to_str().map_err(|_| BadRequestError::HostInvalid)?)
+}
+
+/// Adds the `X-Forwarded-*` headers that a sanitized request lacks.
+pub(crate) fn add_forwarding_headers(
+    headers: &mut HeaderMap,
+    peer: &HeaderValue,
+    scheme: &'static str,
+    host: &HeaderValue,
+) {
+    // Any remaining forwarding headers come from a trusted proxy. Added `X-Forwarded-*` headers
+    // would contradict its `Forwarded`.
+    if !headers.contains_key(header::FORWARDED) {
+        headers.entry(X_FORWARDED_FOR).or_insert_with(|| peer.clone());
+        headers.entry(X_FORWARDED_PROTO).or_insert(HeaderValue::from_static(scheme));
+        headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
+    }
+}
+
 /// Merges `Cookie` headers, which HTTP/2 clients split and HTTP/1.1 servers then misread (RFC 9113
 /// §8.2.3). Also rejects a repeated `Content-Length`, which h2 accepts.
 fn join_repeated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {

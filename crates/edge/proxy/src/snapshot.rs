@@ -4,7 +4,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use synod_routing::{ClusterIndex, ListenerConfig, RouteTable, RoutingConfig, UpstreamCluster};
+use synod_routing::{
+    ClusterIndex, HttpRoute, ListenerConfig, RouteError, RouteRequest, RoutingConfig,
+    UpstreamCluster,
+};
 use tokio::time::Instant;
 
 use crate::GatewayCredentials;
@@ -12,7 +15,8 @@ use crate::balancer::{ClusterBalancer, PickedEndpoint};
 use crate::hold::{AttemptError, RetryWindow};
 use crate::pool::{EndpointPool, UpstreamPool};
 use crate::resilience::ResilienceTable;
-use crate::traffic::{RouteCounters, TrafficCounters};
+use crate::route_runtime::RouteRuntimes;
+use crate::traffic::TrafficCounters;
 
 pub(crate) struct ConfigSnapshot {
     pub(crate) config: RoutingConfig,
@@ -20,6 +24,7 @@ pub(crate) struct ConfigSnapshot {
     /// Increases with each new configuration.
     pub(crate) generation: u64,
     pub(crate) resilience: ResilienceTable,
+    pub(crate) routes: RouteRuntimes,
     balancers: Vec<ClusterBalancer>,
 }
 
@@ -46,7 +51,6 @@ impl ConfigSnapshot {
                     .map(|endpoint| pool.endpoint(endpoint.address, cluster.protocol))
                     .collect(),
                 cursor: AtomicUsize::new(initial_cursor),
-                route_counters: Vec::new(),
                 empty_since,
                 retry: match empty_since {
                     Some(since) if cluster.is_being_replaced => {
@@ -56,22 +60,15 @@ impl ConfigSnapshot {
                 },
             }
         };
-        let mut balancers: Vec<_> = config.clusters().iter().map(balancer).collect();
-        let tables = config.listeners().filter_map(|listener| match listener {
-            ListenerConfig::Http(table) => Some(table),
-            ListenerConfig::Tcp(_) => None,
-        });
-        for route in tables.flat_map(RouteTable::routes) {
-            for ClusterIndex(id) in route.targets.iter().map(|target| target.cluster) {
-                let route_counters = &mut balancers[id].route_counters;
-                if route_counters.iter().all(|counters| counters.route() != route.name) {
-                    route_counters
-                        .push(traffic.counters(&config.clusters()[id].service, &route.name));
-                }
-            }
-        }
+        let balancers = config.clusters().iter().map(balancer).collect();
         Self {
             resilience: ResilienceTable::new(&config, previous.map(|it| &it.resilience)),
+            routes: RouteRuntimes::new(
+                &config,
+                &credentials,
+                previous.map(|it| &it.routes),
+                traffic,
+            ),
             config,
             credentials,
             generation: previous.map_or(0, |previous| previous.generation + 1),
@@ -114,11 +111,14 @@ impl ConfigSnapshot {
         PickedEndpoint { cluster, instance, index, pool: &self.balancers[id.0].pools[index] }
     }
 
-    /// Returns the counters for requests that reach the cluster through `route`.
-    pub(crate) fn counters(&self, id: ClusterIndex, route: &str) -> &Arc<RouteCounters> {
-        let mut route_counters = self.balancers[id.0].route_counters.iter();
-        route_counters
-            .find(|counters| counters.route() == route)
-            .expect("each route has counters for its targets")
+    pub(crate) fn resolve(
+        &self,
+        listener: &str,
+        request: &RouteRequest<'_>,
+    ) -> Result<&HttpRoute, RouteError> {
+        match self.config.listener(listener) {
+            Some(ListenerConfig::Http(table)) => table.resolve(request),
+            _ => Err(RouteError::NoRoute { host: request.host.into(), path: request.path.into() }),
+        }
     }
 }

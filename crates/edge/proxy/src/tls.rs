@@ -44,7 +44,7 @@ pub(crate) struct TlsSession {
     pub(crate) server_name: String,
     /// The client's DER chain, leaf first. The client has the leaf's key, but the chain is not
     /// verified.
-    pub(crate) client_certs: Vec<Vec<u8>>,
+    pub(crate) client_certs: Vec<CertificateDer<'static>>,
     was_cert_requested: bool,
 }
 
@@ -87,7 +87,7 @@ impl TlsTerminator {
         }
         let stream = start.into_stream(Arc::new(config)).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let client_certs = chain.iter().map(|certificate| certificate.to_vec()).collect();
+        let client_certs = chain.to_vec();
         Ok((stream, TlsSession { server_name, client_certs, was_cert_requested }))
     }
 

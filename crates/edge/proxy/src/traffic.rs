@@ -242,6 +242,11 @@ impl TrafficCounters {
         by_route.entry(key).or_insert_with(|| Arc::new(RouteCounters::new(service, route))).clone()
     }
 
+    /// Returns the counters for the requests of a route that reach no service.
+    pub(crate) fn route_counters(&self, app: &str, route: &str) -> Arc<RouteCounters> {
+        self.counters(&format!("{app}/"), route)
+    }
+
     /// Returns and resets all counts, and removes unused counters.
     pub(crate) fn take(&self) -> Vec<RouteStats> {
         let mut by_route = self.by_route.lock();

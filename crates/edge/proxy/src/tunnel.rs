@@ -10,7 +10,6 @@ use tokio::io::{Interest, Ready, copy_bidirectional};
 use tokio::net::TcpStream;
 
 use crate::ProxyOptions;
-use crate::counters::GaugeGuard;
 use crate::downstream::ListenerContext;
 use crate::hold::{AttemptError, HoldWaiter};
 use crate::pool::connect;
@@ -19,9 +18,14 @@ use crate::snapshot::ConfigSnapshot;
 const TUNNEL_TASK: TaskKind = TaskKind::transient("proxy-tunnel");
 
 /// Spawns a task that relays between two connections once both have switched protocols.
-pub(crate) fn spawn(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, gauge: GaugeGuard) {
+pub(crate) fn spawn(
+    tasks: &Tasks,
+    client: OnUpgrade,
+    endpoint: OnUpgrade,
+    guards: impl Send + 'static,
+) {
     tasks.spawn(TUNNEL_TASK, async move {
-        let _gauge = gauge;
+        let _guards = guards;
         // Either side may vanish before the switch is complete; the other is then closed.
         let (Ok(client), Ok(endpoint)) = tokio::join!(client, endpoint) else { return };
         let (mut client, mut endpoint) = (TokioIo::new(client), TokioIo::new(endpoint));

@@ -44,6 +44,13 @@ fn write_requests(page: &mut MetricsPage, traffic: &[RouteStats]) {
             page.value(name, &[&labels(stats)[..], &[("status", &*status)]].concat(), count);
         }
     }
+    let name = "synod_request_rejections_total";
+    page.family(name, "counter", "Requests that a route's policy refused.");
+    for stats in traffic {
+        for (policy, count) in &stats.rejections {
+            page.value(name, &[&labels(stats)[..], &[("policy", &**policy)]].concat(), count);
+        }
+    }
     let name = "synod_request_retries_total";
     page.family(name, "counter", "Repeated attempts to send a request.");
     for stats in traffic {
@@ -62,7 +69,7 @@ fn write_requests(page: &mut MetricsPage, traffic: &[RouteStats]) {
     }
 }
 
-/// Returns the labels. App and service are empty for requests that reached no service, and the
+/// Returns the labels. The service is empty for requests that reached no service, and the
 /// route is empty for requests to a service address.
 fn labels(traffic: &RouteStats) -> [(&'static str, &str); 3] {
     let (app, service) = traffic.service.split_once('/').unwrap_or_default();

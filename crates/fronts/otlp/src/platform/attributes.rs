@@ -6,7 +6,8 @@ use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 /// Splits the data plane's `app/service` name. Requests that reached no service are attributed to
 /// the gateway.
 pub(super) fn app_and_service(name: &str) -> (&str, &str) {
-    name.split_once('/').unwrap_or(("", "gateway"))
+    let (app, service) = name.split_once('/').unwrap_or_default();
+    (app, if service.is_empty() { "gateway" } else { service })
 }
 
 pub(super) fn string_attribute(key: &str, value: &str) -> KeyValue {

@@ -139,6 +139,7 @@ mod tests {
             responses: [(200, 2), (503, 1)].into(),
             latencies,
             sum_us: 900,
+            ..RouteStats::default()
         };
         let now = now_ns();
         store_metrics(&telemetry, ["shop", "web", ""], request_metrics(&[route_stats], now, now));
