@@ -4,6 +4,8 @@
 //! their requests. A [`Row`] is one request and the expectations about it.
 
 mod aggregation;
+mod auth;
+mod client_certificates;
 mod limits;
 mod listeners;
 mod resilience;
