@@ -16,7 +16,6 @@ use crate::proxy_state::ProxyState;
 use crate::resilience::{Attempt, ResilienceState, ResilientCall, effective_status};
 use crate::route_match::RouteMatch;
 
-#[expect(clippy::large_enum_variant, reason = "nearly every result is the large variant")]
 enum AttemptResult {
     /// The instance may have processed the request, so only `retry` permits another attempt.
     Sent(Result<UpstreamResponse, ErrorCause>),
