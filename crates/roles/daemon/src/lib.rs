@@ -84,6 +84,10 @@ fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
                 DaemonComponents::start(data_dir, options, &store_handle, tasks.clone()).await;
             let components =
                 components.map_err(|error| store_handle::explain_store_error(data_dir, error))?;
+            // `synod daemon restart` must be able to read the daemon's environment to detect systemd.
+            if let Err(error) = synod_sys::port::drop_bind_capability() {
+                tracing::warn!(%error, "failed to give up the right to bind privileged ports");
+            }
             // A daemon that failed to start leaves the restart file unchanged.
             restart_file::on_start(data_dir, options.detached);
             announce_ready(options, &components);
