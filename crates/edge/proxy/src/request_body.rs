@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use synod_routing::{ErrorCause, RejectionKind};
 use tokio::time::{Instant, timeout};
 
+use crate::public_client::{ClientWait, PublicClient};
 use crate::reserved_headers::ReservedHeaders;
 use crate::rewind::{RewindHandle, RewindReader};
 use crate::trailer_writer::{TrailerSlot, filter_frame};
@@ -46,6 +47,8 @@ struct UploadState {
     is_complete: bool,
     /// The time at which the latest frame was forwarded.
     last_sent_at: Option<Instant>,
+    /// Set for a public client, which must keep sending.
+    wait: Option<ClientWait>,
     length_max: Option<u64>,
     is_too_large: bool,
     reserved_trailers: ReservedHeaders,
@@ -155,6 +158,13 @@ thread_local! {
 }
 
 impl UploadProgress {
+    /// Reports to `client` whenever the body waits for it.
+    pub(crate) fn monitor(&self, client: &Arc<PublicClient>) {
+        if let Some(state) = &self.0 {
+            state.lock().wait = Some(ClientWait::new(client.clone()));
+        }
+    }
+
     /// Makes the body fail instead of yielding more than `max` bytes.
     pub(crate) fn limit_length(&self, max: u64) {
         if let Some(state) = &self.0 {
@@ -209,17 +219,21 @@ impl Body for RequestBody {
             this.gate = None;
         }
         let Some(inner) = &mut this.inner else { return Poll::Ready(None) };
-        let frame = ready!(match inner {
+        let frame = match inner {
             BodySource::Direct(body) => Pin::new(body).poll_frame(cx),
             BodySource::Replayable(body) => Pin::new(body).poll_frame(cx),
-        });
+        };
+        let mut state = this.state.lock();
+        if let Some(wait) = &mut state.wait {
+            wait.set(frame.is_pending());
+        }
+        let frame = ready!(frame);
         // hyper stops polling after trailers, or after the declared length.
         let is_last = |frame: &Frame<Bytes>| {
             let is_length_reached = this.trailers.is_none() && this.size_hint().exact() == Some(0);
             frame.is_trailers() || this.is_end_stream() || is_length_reached
         };
         let is_end = frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(is_last));
-        let mut state = this.state.lock();
         (state.is_complete, state.last_sent_at) = (is_end, Some(Instant::now()));
         let Some(mut frame) = frame.transpose()? else { return Poll::Ready(None) };
         this.length += frame.data_ref().map_or(0, |data| data.len() as u64);

@@ -51,6 +51,14 @@ impl RequestState {
     pub(crate) fn new(parts: &Parts, body: Incoming, downstream: &Downstream) -> Self {
         let (body, progress) = RequestBody::new(body);
         let content_type = parts.headers.get(header::CONTENT_TYPE);
+        let grpc_content_type =
+            content_type.filter(|media_type| is_grpc(media_type.as_bytes())).cloned();
+        // A gRPC stream may pause between messages for any time.
+        if let Some(client) = &downstream.client
+            && (grpc_content_type.is_none() || downstream.link.is_some())
+        {
+            progress.monitor(client);
+        }
         Self {
             number: downstream.link.as_ref().map_or(0, |link| link.next_request()),
             body: Some(body),
@@ -59,9 +67,7 @@ impl RequestState {
             policies: None,
             hold_cause: None,
             may_idle: false,
-            grpc_content_type: content_type
-                .filter(|media_type| is_grpc(media_type.as_bytes()))
-                .cloned(),
+            grpc_content_type,
             is_http1: downstream.link.is_some(),
             http11_link: downstream.link.clone().filter(|_| parts.version == Version::HTTP_11),
             expects_continue: !progress.is_empty() && parts.headers.contains_key(header::EXPECT),
