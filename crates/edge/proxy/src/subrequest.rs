@@ -83,6 +83,7 @@ impl Subrequest<'_> {
         let after = deadline.unwrap_or(self.timeout).min(remaining);
         let exchange = async {
             let mut waiter = proxy.hold_queue.waiter(proxy.pool.tasks());
+            waiter.is_public = true;
             loop {
                 match outbound.try_endpoints(route, proxy, None, &mut waiter).await {
                     Ok(response) => return read_body(response, self.body_max, route).await,

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use rustls::crypto::ring;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
@@ -114,12 +114,12 @@ fn load(certificate: &GatewayCertificate) -> Result<Arc<CertifiedKey>, Box<dyn E
     let chain = chain.collect::<Result<_, _>>().map_err(|_| "the chain is not valid PEM")?;
     let key = PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes());
     let key = key.map_err(|_| "the key is not valid PEM")?;
-    Ok(Arc::new(CertifiedKey::from_der(chain, key, &ring::default_provider())?))
+    Ok(Arc::new(CertifiedKey::from_der(chain, key, &provider())?))
 }
 
 /// Returns settings that lack only a certificate.
 fn server_config(requests_client_cert: bool) -> Result<ServerConfig, rustls::Error> {
-    let mut provider = ring::default_provider();
+    let mut provider = provider();
     provider.cipher_suites.sort_by_key(|suite| !PREFERRED_SUITES.contains(&suite.suite()));
     let verifier: Arc<dyn ClientCertVerifier> = match requests_client_cert {
         true => Arc::new(KeyPossessionVerifier(provider.signature_verification_algorithms)),
@@ -133,4 +133,9 @@ fn server_config(requests_client_cert: bool) -> Result<ServerConfig, rustls::Err
     config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
     config.ticketer = ring::Ticketer::new()?;
     Ok(config)
+}
+
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange; the other provider is banned")]
+fn provider() -> CryptoProvider {
+    ring::default_provider()
 }

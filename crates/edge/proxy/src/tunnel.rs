@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use synod_routing::{ClusterIndex, ListenerConfig, TcpRoute};
+use synod_routing::{AddressFilter, ClusterIndex, ListenerConfig, TcpRoute};
 use synod_task::{TaskKind, Tasks};
 use tokio::io::{Interest, Ready, copy_bidirectional};
 use tokio::net::TcpStream;
@@ -77,12 +77,7 @@ async fn connect_any(
 
 /// Applies the route's address lists. An invalid list admits nobody.
 fn admits(route: &TcpRoute, peer: IpAddr) -> bool {
-    let policies = &route.spec.policies;
-    let has = |list: &[String]| {
-        Some(list.join(",").parse::<crate::TrustedProxies>().ok()?.contains(peer))
-    };
-    has(&policies.deny) == Some(false)
-        && (policies.allow.is_empty() || has(&policies.allow) == Some(true))
+    AddressFilter::new(&route.spec.policies).is_ok_and(|filter| filter.permits(peer))
 }
 
 /// Returns whether a held client has closed its side. Clients that time out keep reconnecting, and
