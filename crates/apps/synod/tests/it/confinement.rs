@@ -51,7 +51,7 @@ fn crash_daemon(home: &TestHome, others: &[u32]) {
 #[test]
 fn gateways_follow_changes_of_secrets() {
     let home = TestHome::new();
-    home.manifest("synod.toml", MANIFEST);
+    home.manifest("app.toml", MANIFEST);
     home.shell("ACME_KEY=one synod up --detach").expect_code(0);
     let port = home.gateway_port();
     let statuses = || ["one", "two", "three"].map(|key| status_on(&connect(port, ""), key));
@@ -83,7 +83,7 @@ fn confined_gateway_resolves_names_and_restarts_the_daemon() {
     let provider = TcpListener::bind("127.0.0.1:0").expect("bind");
     let url = format!("http://localhost:{}/", provider.local_addr().expect("address").port());
     let route = format!("host = 'sso.test'\nauth.forward.to = '{url}'\nrespond.status = 204");
-    home.manifest("synod.toml", &format!("{MANIFEST}\n[route.sso]\n{route}"));
+    home.manifest("app.toml", &format!("{MANIFEST}\n[route.sso]\n{route}"));
     home.shell(&format!("{PUBLIC} ACME_KEY=one synod up --detach")).expect_code(0);
     let port = home.gateway_port();
     let expect_confined = || {
@@ -110,7 +110,7 @@ fn confined_gateway_resolves_names_and_restarts_the_daemon() {
     crash_daemon(&home, &[]);
     assert_eq!(expect_confined(), first);
     // The gateway follows the new daemon's store.
-    home.manifest("synod.toml", MANIFEST);
+    home.manifest("app.toml", MANIFEST);
     home.shell("ACME_KEY=one synod up --detach").expect_code(0);
     assert_eq!(get(port, "sso.test", "/").expect("a response").0, 404);
 
