@@ -272,7 +272,7 @@ async fn sticky_cookie_keeps_the_target_of_the_first_response() {
         "[route.site]
         path = '/v1'
         strip = true
-        to = { web = 1, canary = 1 }
+        to = [{ service = 'web', weight = 1 }, { service = 'canary', weight = 1 }]
         sticky = 'cookie:side'
         response_headers = { set.x-frame-options = 'DENY', remove = ['content-type'] }",
     )
