@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::sync::Arc;
 
-use synod_spec::{Listener, Route, RouteAction};
+use synod_spec::{Listener, RateKey, Route, RouteAction};
 
 pub use self::protection::ProtectedPaths;
 use crate::HostPattern;
@@ -62,6 +62,18 @@ impl HttpRoute {
         matches!(self.spec.action, RouteAction::Aggregate(_))
             && segment.starts_with('{')
             && segment.ends_with('}')
+    }
+
+    /// Returns whether authentication provides the value of a rate limit's key.
+    #[must_use]
+    pub fn needs_identity(&self, key: &RateKey) -> bool {
+        match (key, &self.spec.policies.auth) {
+            (RateKey::Header(name), Some(auth)) => {
+                auth.jwt.as_ref().is_some_and(|jwt| jwt.headers.contains_key(name))
+                    || auth.forward.as_ref().is_some_and(|forward| forward.headers.contains(name))
+            }
+            _ => *key == RateKey::Consumer,
+        }
     }
 
     /// Orders routes with the same host and path. The greatest wins.

@@ -14,7 +14,7 @@ use http::request::Parts;
 use synod_auth::{AuthRequest, AuthResult, Authenticator, Refusal};
 use synod_policy::client_network;
 use synod_routing::{BadRequestError, ErrorCause, HttpRoute, RejectionKind};
-use synod_spec::{RateKey, Redirect, StickyKey};
+use synod_spec::{Redirect, StickyKey};
 
 use self::service_caller::ProxyServiceCaller;
 use crate::aggregate::aggregate;
@@ -69,7 +69,7 @@ impl Admission<'_> {
         let consumer = identity.as_ref().and_then(|identity| identity.consumer());
         let client = RateClient { address, consumer, headers: &self.parts.headers };
         chain.rates.acquire(
-            |key| needs_identity(self.route, key),
+            |key| self.route.needs_identity(key),
             &client,
             &mut self.response.rate,
         )?;
@@ -110,7 +110,7 @@ impl Admission<'_> {
         let (route, headers) = (self.route, &self.parts.headers);
         let client = RateClient { address, consumer: None, headers };
         self.chain.rates.acquire(
-            |key| !needs_identity(route, key),
+            |key| !route.needs_identity(key),
             &client,
             &mut self.response.rate,
         )?;
@@ -213,17 +213,6 @@ impl Admission<'_> {
 pub(crate) fn unavailable(route: &HttpRoute, reason: impl Display) -> ErrorCause {
     let message = format!("route {} is unavailable: {reason}", route.full_name());
     RejectionKind::Unavailable.because(message).into()
-}
-
-/// Returns whether authentication provides the value of a rate limit's key.
-fn needs_identity(route: &HttpRoute, key: &RateKey) -> bool {
-    match (key, &route.spec.policies.auth) {
-        (RateKey::Header(name), Some(auth)) => {
-            auth.jwt.as_ref().is_some_and(|jwt| jwt.headers.contains_key(name))
-                || auth.forward.as_ref().is_some_and(|forward| forward.headers.contains(name))
-        }
-        _ => *key == RateKey::Consumer,
-    }
 }
 
 fn respond(response: Response<Bytes>) -> AdmissionOutcome {

@@ -36,7 +36,7 @@ impl RouteExplainer<'_> {
     #[must_use]
     pub fn policies(&self, route: &HttpRoute) -> Vec<ExplainedPolicy> {
         let count = |name| (self.rejections)(route, name);
-        let mut checks = checks(&route.spec);
+        let mut checks = checks(route);
         let has_failed = route.is_protected() && count("unavailable") > 0;
         checks.push(("unavailable", has_failed.then(|| "a policy could not be evaluated".into())));
         let checks = checks.into_iter().map(|summary| (summary, true));
@@ -50,9 +50,11 @@ impl RouteExplainer<'_> {
 }
 
 /// Returns the policies that can reject a request, by the labels of their counters.
-fn checks(Route { policies, .. }: &Route) -> Vec<PolicySummary> {
-    let rates = |by_consumer| {
-        let rates = policies.rates.iter().filter(|it| (it.by == RateKey::Consumer) == by_consumer);
+fn checks(route: &HttpRoute) -> Vec<PolicySummary> {
+    let policies = &route.spec.policies;
+    let rates = |is_after_auth| {
+        let rates =
+            policies.rates.iter().filter(|it| route.needs_identity(&it.by) == is_after_auth);
         join(rates.map(describe_rate))
     };
     let denied = policies.deny.iter().map(|range| format!("deny {range}"));
