@@ -6,7 +6,8 @@ use synod_routing::{HostPattern, HttpRoute};
 /// Returns an unavailable route for the host and path of each route that has policies.
 pub(super) fn protected_routes(app: &str, record: &[u8]) -> Vec<HttpRoute> {
     let record: Value = serde_json::from_slice(record).unwrap_or_default();
-    let routes = record["app"]["routes"].as_object().into_iter().flatten();
+    // Formats that have policies wrap the record in an envelope.
+    let routes = record["value"]["app"]["routes"].as_object().into_iter().flatten();
     let placeholder = |(name, route): (&String, &Value)| {
         route.get("policies").filter(|_| route["action"].get("tcp").is_none())?;
         Some(HttpRoute {
