@@ -31,6 +31,7 @@ pub struct DaemonArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses one command")]
 enum DaemonCommand {
     /// Run the daemon in the foreground, for example under systemd
     Run(RunArgs),

@@ -174,7 +174,7 @@ async fn serve_http1(
         builder.max_headers(options.limits.headers_max);
     }
     let connection = builder.serve_connection(TokioIo::new(io), service).with_upgrades();
-    drive(pin!(connection), |it| it.graceful_shutdown(), &tasks, stalled).await;
+    drive(pin!(connection), http1::UpgradeableConnection::graceful_shutdown, &tasks, stalled).await;
 }
 
 async fn serve_http2(
@@ -207,7 +207,7 @@ async fn serve_http2(
         .max_local_error_reset_streams(1024)
         .keep_alive_interval(options.idle_timeout)
         .serve_connection(TokioIo::new(io), service);
-    drive(pin!(connection), |it| it.graceful_shutdown(), &accept_tasks, stalled).await;
+    drive(pin!(connection), http2::Connection::graceful_shutdown, &accept_tasks, stalled).await;
 }
 
 /// Completes when a public client has been idle or too slow for too long.

@@ -69,6 +69,7 @@ fn install(harness: &Harness, certificates: &[&GatewayCertificate]) {
     harness.gateway.set_credentials(credentials.into());
 }
 
+#[expect(deprecated, reason = "ring is the only provider")]
 fn trusting(certificate: &GatewayCertificate) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(der(certificate)).unwrap();
