@@ -91,6 +91,8 @@ impl Proxy {
         tasks: &Tasks,
     ) -> Result<Self, ProxyBindError> {
         let credentials = std::mem::take(&mut options.credentials);
+        let tls = TlsTerminator::default();
+        tls.set_certificates(&credentials.certificates);
         let options = Arc::new(options);
         let upstream_tasks = tasks.child();
         let pool = UpstreamPool::new(options.clone(), upstream_tasks.clone());
@@ -105,8 +107,6 @@ impl Proxy {
             0,
         ));
         let hold = HoldQueue::new(&options);
-        let tls = TlsTerminator::default();
-        tls.set_certificates(&options.credentials.certificates);
         let state = Arc::new(ProxyState {
             tls,
             public_connections: PublicConnectionLimit::new(&options),
