@@ -132,6 +132,8 @@ fetch axe-core "${npm[@]}" install --no-audit --no-fund --ignore-scripts axe-cor
 fetch python-grpc-health packages grpcio==1.86.1 grpcio-health-checking==1.86.0
 # A client that publishes and receives events.
 fetch python-cloudevents packages cloudevents==2.2.0
+# Signs tokens for the gateway.
+fetch python-jwt packages pyjwt==2.15.1 cryptography==51.0.1
 # Web frameworks for the tests that restart services under load.
 fetch python-web packages flask==3.1.3 gunicorn==27.0.1
 fetch node-web "${npm[@]}" install --no-audit --no-fund --ignore-scripts express@5.3.0

@@ -19,6 +19,7 @@ import acme
 import cloudevents_sdk
 import differential
 import failures
+import gateway_tokens
 import health_of_grpc
 import migrate
 import mirror
@@ -67,6 +68,8 @@ def suites(synod, clients):
     yield "acme", [pebble, shutil.which("openssl") or "openssl"], partial(acme.run, synod, pebble)
     package = clients / "python-cloudevents"
     yield "cloudevents", [package], partial(cloudevents_sdk.run, synod, package)
+    package, openssl = clients / "python-jwt", shutil.which("openssl") or "openssl"
+    yield "tokens", [package, openssl], partial(gateway_tokens.run, synod, package)
     python, package = clients / "python-opentelemetry", clients / "node-opentelemetry"
     run = partial(opentelemetry_sdks.run, synod, python, node, package)
     yield "opentelemetry", [python, node, package], run
