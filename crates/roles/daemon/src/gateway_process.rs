@@ -63,7 +63,10 @@ impl GatewayProcess {
         if let Err(error) = synod_sys::limit::raise_open_files() {
             tracing::warn!(%error, "failed to raise the open file limit");
         }
-        let threads = thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+        // The services need cores too. Threads that compete with them add no throughput, and each
+        // request then costs more because its tasks move between cores.
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let threads = cores.div_ceil(2).min(THREADS_MAX);
         Ok(Self { socket: ControlSocket::bind(control)?, threads, confinement_error: None })
     }
 
@@ -73,7 +76,10 @@ impl GatewayProcess {
         restarter: &dyn DaemonRestarter,
         broker_exit: impl Future<Output = ()>,
     ) -> Result<()> {
-        let runtime = runtime(self.threads, "synod-data")?;
+        let runtime = match self.threads {
+            1 => tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+            threads => runtime(threads, "synod-data")?,
+        };
         synod_task::block_on(&runtime, async {
             let mut interrupts = Interrupts::new()?;
             let tasks = Tasks::new();
