@@ -37,31 +37,33 @@ pub(crate) async fn forward(
         link: downstream.link.clone(),
         _gauge: downstream.counters.track_request(),
     };
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
     let mut state = RequestState::new(&parts, body, &downstream);
     let request_number = state.number;
     let info = request_info(&downstream, &parts);
     let mut route = None;
-    let (has_span, result) = {
+    let (has_span, policies);
+    // This block keeps the large result out of the future.
+    let (mut response, status) = {
         let guard = RecordingGuard {
             downstream: &downstream,
             info: &info,
             state: &mut state,
             route: &mut route,
         };
-        let result = handle(&downstream, parts, guard.state, &info, guard.route).await;
-        (guard.finish(&result), result)
-    };
-    let policies = state.policies.take();
-    let (mut response, status) = match result {
-        Ok(response) => {
-            let status = response.status();
-            (response, status.as_u16())
-        }
-        Err(cause) => {
-            tracing::debug!(listener = &*downstream.listener, %cause, "request not served");
-            let options = state.prepare_error_response(&cause, downstream.peer).await;
-            (error_response(&cause, options), cause.status())
+        let result = handle(&downstream, &mut parts, guard.state, &info, guard.route).await;
+        has_span = guard.finish(&result);
+        policies = state.policies.take();
+        match result {
+            Ok(response) => {
+                let status = response.status();
+                (response, status.as_u16())
+            }
+            Err(cause) => {
+                tracing::debug!(listener = &*downstream.listener, %cause, "request not served");
+                let options = state.prepare_error_response(&cause, downstream.peer).await;
+                (error_response(&cause, options), cause.status())
+            }
         }
     };
     // This is a no-op after an accepted upgrade.
@@ -161,7 +163,7 @@ impl Drop for RecordingGuard<'_> {
 /// `last_route`.
 async fn handle(
     downstream: &Downstream,
-    mut parts: Parts,
+    parts: &mut Parts,
     state: &mut RequestState,
     info: &RequestInfo,
     last_route: &mut Option<RouteMatch>,
@@ -176,10 +178,10 @@ async fn handle(
     }
     let limits = downstream.proxy.options.limits;
     let SanitizedRequest { mut host, is_forwarded } =
-        sanitize(&mut parts, limits, downstream.is_trusted)?;
+        sanitize(parts, limits, downstream.is_trusted)?;
     state.set_target(&host, is_forwarded || downstream.is_public);
     info.trace.inject(&mut parts.headers);
-    let route = match dispatch(downstream, &mut parts, &mut host, state, info).await? {
+    let route = match dispatch(downstream, parts, &mut host, state, info).await? {
         Destination::Cluster(route) => last_route.insert(route),
         Destination::Gateway(mut response) => {
             state.discard_body().await;
@@ -200,7 +202,6 @@ async fn handle(
     let progress = state.progress.clone();
     let timeout = route.timeout.filter(|_| !is_stream);
     let accepts_trailers = parts.headers.contains_key(header::TE);
-    let method = parts.method.clone();
     let mut outbound = OutboundRequest::new(parts, host, state, downstream, upgrade.is_some());
     let call_deadline = outbound.start_call(route, info.started_at, timeout);
     let timeout = call_deadline.map(RouteTimeout::Total).or(timeout);
@@ -251,7 +252,8 @@ async fn handle(
     let has_grpc_deadline = call_deadline.is_some() && content_type.is_some_and(is_grpc);
     let deadline = deadline
         .filter(|_| has_grpc_deadline || !has_stream_type(&parts.headers, &header::CONTENT_TYPE));
-    let is_endless = content_type.is_some_and(|media_type| is_endless(method.as_str(), media_type));
+    let is_endless =
+        content_type.is_some_and(|media_type| is_endless(info.method.as_str(), media_type));
     let drain_timer = is_endless.then(|| lease.drain_timer());
     let has_grpc_trailers =
         downstream.link.is_none() && content_type.is_some_and(has_grpc_trailers);

@@ -51,7 +51,7 @@ pub(crate) struct OutboundRequest<'a> {
 
 impl<'a> OutboundRequest<'a> {
     pub(crate) fn new(
-        parts: Parts,
+        parts: &mut Parts,
         host: HeaderValue,
         state: &'a mut RequestState,
         downstream: &Downstream,
@@ -60,14 +60,14 @@ impl<'a> OutboundRequest<'a> {
         // Retry only safe methods (RFC 9110 §9.2.1): a repeated DELETE would return 404.
         let is_retryable = state.progress.is_empty() && !is_upgrade && parts.method.is_safe();
         let reuse = if is_retryable { ReusePolicy::Any } else { ReusePolicy::Probed };
-        let Parts { method, uri, headers, .. } = parts;
+        let (uri, headers) = (std::mem::take(&mut parts.uri), std::mem::take(&mut parts.headers));
         let share = if downstream.is_public { PermitShare::Limited } else { PermitShare::All };
         Self {
             is_upgrade,
             is_retryable,
             reuse,
             share,
-            ..Self::for_subrequest(method, uri, headers, host, state)
+            ..Self::for_subrequest(parts.method.clone(), uri, headers, host, state)
         }
     }
 
