@@ -14,7 +14,7 @@ import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from client import output_of
@@ -31,13 +31,15 @@ TIMEOUT = 60
 
 def wait_for(what, probe):
     """Returns the first true result of `probe`."""
-    deadline = time.monotonic() + TIMEOUT
+    deadline, result = time.monotonic() + TIMEOUT, None
     while time.monotonic() < deadline:
-        with suppress(OSError):
+        try:
             if result := probe():
                 return result
+        except OSError as error:
+            result = error
         time.sleep(0.1)
-    raise AssertionError(f"timed out waiting for {what}")
+    raise AssertionError(f"timed out waiting for {what}: {result}")
 
 
 def fetch(connection, path="/", body=None):

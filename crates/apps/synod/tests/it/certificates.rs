@@ -8,7 +8,7 @@ use crate::skipped::skipped;
 
 const MANIFEST: &str = r#"
 app = "site"
-secret.junk.generate = "16B"
+secret.junk.file = "ca.pem"
 service.web = { run = "$TEST_SERVICE", ports.http = "auto" }
 [route]
 address = { host = "127.0.0.1", tls = "local", respond.body = "by address" }
@@ -46,7 +46,7 @@ fn serves_local_certificates_and_reports_the_missing_ones() {
     check("synod cert renew www.site.test", 4, "no public HTTP listener");
     check("synod cert renew own.site.test", 4, "synod secret set");
     check("synod cert renew other.test", 3, "synod cert ls");
-    check("synod why", 0, "contains no certificate");
+    check("synod why", 0, "do not cover own.site.test");
     check("synod doctor --output json", 1, "own.site.test has no usable certificate");
     let metrics = "curl -sS --unix-socket $SYNOD_DATA_DIR/api.sock http://localhost/metrics";
     check(metrics, 0, r#"certificate_failed{app="site",host="own.site.test",source="secret"} 1"#);
