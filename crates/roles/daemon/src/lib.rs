@@ -60,8 +60,10 @@ pub fn run(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
 
 fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
     synod_sys::signal::ignore_write_signals();
+    // Only the packaged unit sets this. Other units may grant the capability for the services' sake.
+    let withholds_bind = std::env::var("SYNOD_WITHHOLD_BIND").is_ok_and(|value| value == "1");
     // This must precede the first thread.
-    if let Err(error) = synod_sys::port::withhold_bind_capability() {
+    if withholds_bind && let Err(error) = synod_sys::port::withhold_bind_capability() {
         tracing::warn!(%error, "services may inherit the right to bind privileged ports");
     }
     // A low open file limit is not fatal.
@@ -85,7 +87,7 @@ fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
             let components =
                 components.map_err(|error| store_handle::explain_store_error(data_dir, error))?;
             // `synod daemon restart` must be able to read the daemon's environment to detect systemd.
-            if let Err(error) = synod_sys::port::drop_bind_capability() {
+            if withholds_bind && let Err(error) = synod_sys::port::drop_bind_capability() {
                 tracing::warn!(%error, "failed to give up the right to bind privileged ports");
             }
             // A daemon that failed to start leaves the restart file unchanged.
