@@ -289,7 +289,7 @@ async fn closes_unfinished_handshakes() {
 
 #[tokio::test]
 async fn closes_slow_clients() {
-    let harness = start(|options| options.idle_timeout = Duration::from_millis(300)).await;
+    let harness = start(|options| options.idle_timeout = Duration::from_secs(2)).await;
     let mut closed = streaming_web(&harness, format!("10000\r\n{}\r\n", "x".repeat(0x10000))).await;
     let _reader = send(&harness, HTTP, GET).await;
     let upload = b"POST / HTTP/1.1\r\nhost: plain.test\r\ncontent-length: 9\r\n\r\nx";
