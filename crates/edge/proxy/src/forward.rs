@@ -29,32 +29,33 @@ use crate::traffic::RouteCounters;
 use crate::truncation::TruncationReporter;
 use crate::tunnel;
 
-pub(crate) async fn forward(
+/// This is not an `async fn`, whose future would store the request twice.
+pub(crate) fn forward(
     downstream: Arc<Downstream>,
     request: Request<Incoming>,
-) -> Response<ProxyResponseBody> {
-    let in_flight = ActiveRequestGuard {
-        link: downstream.link.clone(),
-        _gauge: downstream.counters.track_request(),
-    };
+) -> impl Future<Output = Response<ProxyResponseBody>> {
     let (mut parts, body) = request.into_parts();
-    let mut state = RequestState::new(&parts, body, &downstream);
-    let request_number = state.number;
-    let info = request_info(&downstream, &parts);
-    let mut route = None;
-    let (has_span, policies);
-    // This block keeps the large result out of the future.
-    let (mut response, status) = {
-        let guard = RecordingGuard {
-            downstream: &downstream,
-            info: &info,
-            state: &mut state,
-            route: &mut route,
+    async move {
+        let in_flight = ActiveRequestGuard {
+            link: downstream.link.clone(),
+            _gauge: downstream.counters.track_request(),
         };
-        let result = handle(&downstream, &mut parts, guard.state, &info, guard.route).await;
-        has_span = guard.finish(&result);
-        policies = state.policies.take();
-        match result {
+        let mut state = RequestState::new(&parts, body, &downstream);
+        let request_number = state.number;
+        let info = request_info(&downstream, &parts);
+        let mut route = None;
+        let (has_span, result) = {
+            let guard = RecordingGuard {
+                downstream: &downstream,
+                info: &info,
+                state: &mut state,
+                route: &mut route,
+            };
+            let result = handle(&downstream, &mut parts, guard.state, &info, guard.route).await;
+            (guard.finish(&result), result)
+        };
+        let policies = state.policies.take();
+        let (mut response, status) = match result {
             Ok(response) => {
                 let status = response.status();
                 (response, status.as_u16())
@@ -64,27 +65,28 @@ pub(crate) async fn forward(
                 let options = state.prepare_error_response(&cause, downstream.peer).await;
                 (error_response(&cause, options), cause.status())
             }
+        };
+        // This is a no-op after an accepted upgrade.
+        if let Some(link) = &downstream.link {
+            link.resolve_upgrade(request_number, UpgradeStatus::Declined);
+            link.interim.finish(request_number).await;
         }
-    };
-    // This is a no-op after an accepted upgrade.
-    if let Some(link) = &downstream.link {
-        link.resolve_upgrade(request_number, UpgradeStatus::Declined);
-        link.interim.finish(request_number).await;
+        downstream.counters.record_response(status);
+        if status >= 500 {
+            info.trace.add_response_header(response.headers_mut());
+        }
+        let policies = policies
+            .map(|policies| policies.apply(&info.method, &mut response))
+            .unwrap_or_default();
+        let reporter = route.map(|route| TruncationReporter {
+            downstream,
+            request: info,
+            counters: route.counters,
+            status,
+            has_span,
+        });
+        response.map(|content| ProxyResponseBody::new(content, reporter, policies, in_flight))
     }
-    downstream.counters.record_response(status);
-    if status >= 500 {
-        info.trace.add_response_header(response.headers_mut());
-    }
-    let policies =
-        policies.map(|policies| policies.apply(&info.method, &mut response)).unwrap_or_default();
-    let reporter = route.map(|route| TruncationReporter {
-        downstream,
-        request: info,
-        counters: route.counters,
-        status,
-        has_span,
-    });
-    response.map(|content| ProxyResponseBody::new(content, reporter, policies, in_flight))
 }
 
 /// Captures the request details for its span.
