@@ -288,7 +288,7 @@ impl GatewaySync {
     async fn apply(&mut self) -> Result<(), StoreError> {
         let compiled = compile(&self.mirror);
         let mut rejected = compiled.rejected;
-        self.public_ports.set_routes(&compiled.config);
+        self.public_ports.set_routes(&self.proxy, &compiled.config);
         self.revisions.add_withdrawal(self.proxy.apply(compiled.config));
         if self.is_retired.load(Ordering::Relaxed) {
             // The successor manages the addresses now.

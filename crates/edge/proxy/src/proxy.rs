@@ -51,6 +51,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 pub struct Proxy {
     state: Arc<ProxyState>,
     listeners: Mutex<BTreeMap<String, BoundListener>>,
+    /// The connection tasks of the listeners that [`Proxy::retire`] closed.
+    retired: Mutex<BTreeMap<String, Tasks>>,
     apply_lock: Mutex<()>,
     /// The parent of each listener's connection tasks.
     tasks: Tasks,
@@ -121,6 +123,7 @@ impl Proxy {
         let this = Self {
             state,
             listeners: Mutex::default(),
+            retired: Mutex::default(),
             apply_lock: Mutex::default(),
             tasks: tasks.child(),
             accept_tasks: tasks.child(),
@@ -240,12 +243,16 @@ impl Proxy {
             bound.accept_tasks.cancel();
             bound.tasks.cancel();
         }
+        if let Some(tasks) = self.retired.lock().remove(name) {
+            tasks.cancel();
+        }
     }
 
     /// Closes all listeners, makes clients reconnect after their next response, and waits without a
     /// timeout for the last connection to close.
     pub async fn retire(&self) {
-        self.listeners.lock().clear();
+        let listeners = std::mem::take(&mut *self.listeners.lock());
+        self.retired.lock().extend(listeners.into_iter().map(|(name, bound)| (name, bound.tasks)));
         self.accept_tasks.cancel();
         while self.tasks.running().iter().any(|task| *task != SWEEP_TASK.name) {
             tokio::time::sleep(RETIRE_POLL_INTERVAL).await;

@@ -33,7 +33,8 @@ impl PublicPorts {
         Ok(Self { listeners, desired: BTreeMap::new(), open: BTreeSet::new() })
     }
 
-    pub(super) fn set_routes(&mut self, config: &RoutingConfig) {
+    /// Closes the ports and connections of the TCP routes that `config` lacks.
+    pub(super) fn set_routes(&mut self, proxy: &Proxy, config: &RoutingConfig) {
         self.desired.clear();
         for (_, route) in config.tcp_routes() {
             let Some(port) = route.public_port else { continue };
@@ -42,18 +43,18 @@ impl PublicPorts {
                 self.desired.insert(listener.to_string(), (listener, object));
             }
         }
+        for stale in self.open.iter().filter(|name| !self.desired.contains_key(*name)) {
+            proxy.close_listener(stale);
+        }
+        self.open.retain(|name| self.desired.contains_key(name));
     }
 
-    /// Opens and closes the ports of TCP routes. Returns the routes whose port cannot be bound.
+    /// Opens the ports of TCP routes. Returns the routes whose port cannot be bound.
     pub(super) fn sync(
         &mut self,
         proxy: &Proxy,
         inherited: &mut InheritedListeners,
     ) -> Vec<RejectedObject> {
-        for stale in self.open.iter().filter(|name| !self.desired.contains_key(*name)) {
-            proxy.close_listener(stale);
-        }
-        self.open.retain(|name| self.desired.contains_key(name));
         let mut rejected = Vec::new();
         for (name, (listener, object)) in &self.desired {
             if !self.open.contains(name)

@@ -228,6 +228,14 @@ async fn tcp_route_follows_the_manifest() {
     }
     harness.apply(parse_app("")).await;
     assert!(!harness.gateway.listeners().borrow().contains_key(&name));
+
+    // A retired gateway also closes the connections of a removed route.
+    harness.apply(app("")).await;
+    with_timeout(harness.gateway.rejected().wait_for(Vec::is_empty)).await.unwrap();
+    let mut open = send(&harness, &name, b"GET / HTTP/1.1\r\nhost: plain.test\r\n\r\n").await;
+    read_until(&mut open, "200 OK").await;
+    let remove = harness.apply(parse_app(""));
+    with_timeout(async { tokio::join!(harness.gateway.retire(), remove) }).await;
 }
 
 #[tokio::test]
