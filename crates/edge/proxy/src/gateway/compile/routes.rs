@@ -9,7 +9,7 @@ use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
     TcpRoute, UpstreamProtocol,
 };
-use synod_spec::{App, ROUTE_TIMEOUT, Route, RouteAction, RouteConditions};
+use synod_spec::{App, Policies, ROUTE_TIMEOUT, Route, RouteAction, RouteConditions};
 
 use super::{ConfigCompiler, RejectedObject};
 
@@ -110,8 +110,12 @@ impl ConfigCompiler<'_> {
             return;
         };
         let reason = format!("{owner} already matches {}{}", route.host, route.path);
-        // The requests of a protected route must not go to an open one.
-        if route.is_protected() && !self.routes[*position].is_protected() {
+        // The requests of a protected route must not go to a laxer one.
+        let strictness = |route: &HttpRoute| {
+            let Policies { auth, allow, deny, .. } = &route.spec.policies;
+            (auth.is_some(), !allow.is_empty(), !deny.is_empty(), route.is_protected())
+        };
+        if strictness(&route) > strictness(&self.routes[*position]) {
             self.routes[*position] = HttpRoute { unavailable: Some(reason.clone()), ..route };
         }
         self.rejected.push(RejectedObject { object, reason });

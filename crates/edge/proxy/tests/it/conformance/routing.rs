@@ -193,6 +193,10 @@ async fn broken_protected_route_does_not_fall_through() {
     harness.apply(rival.clone()).await;
     harness.check(unavailable()).await;
 
+    rival.routes.get_mut("b").unwrap().policies.max_body = Some(1);
+    harness.apply(rival.clone()).await;
+    harness.check(unavailable()).await;
+
     rival.routes.remove("b");
     harness.apply(rival).await;
     harness.check([row("GET /admin/x").backend("api")]).await;
