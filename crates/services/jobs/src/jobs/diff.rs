@@ -17,6 +17,7 @@ use crate::retained_directories::inherit_directories;
 use crate::version::{changed_fields, version};
 use crate::{AppRecord, AppState, ApplyError, ApplyParams, CallerEnvironment, Sources};
 
+mod access;
 mod events;
 mod route;
 
@@ -71,6 +72,7 @@ impl AppDiff {
         let mut diff = Self { plan, record, jobs: Vec::new(), instances: Vec::new() };
         diff.diff_services(apply, values, snapshot, caller, target)?;
         diff.diff_routes(apply, old);
+        diff.plan.notes.extend(access::notes(old.map(|old| &old.app), &apply.app));
         // Write the record even if only jobs change, because concurrent writers detect new jobs by
         // its revision.
         if old != Some(&diff.record) || !diff.jobs.is_empty() {
