@@ -7,15 +7,24 @@ use synod_spec::{Route, RouteAction};
 use crate::HostPattern;
 
 /// Returns the route's URL on a public listener that serves it, or else on the loopback gateway. A
-/// wildcard host has no URL, nor does a TCP route without public listeners.
+/// wildcard host has no URL, nor does a TCP route without public listeners. The `tls` of any
+/// route in `others` covers its whole host.
 #[must_use]
-pub fn route_url(route: &Route, loopback_port: u16, public_listeners: &[String]) -> Option<String> {
+pub fn route_url<'a>(
+    route: &Route,
+    others: impl IntoIterator<Item = &'a Route>,
+    loopback_port: u16,
+    public_listeners: &[String],
+) -> Option<String> {
     let mut listeners = public_listeners.iter().filter_map(|url| parse_listener(url));
     if let RouteAction::Tcp { port } = route.action {
         return Some(format!("tcp://{}", SocketAddr::new(listeners.next()?.1.ip(), port)));
     }
     let Route { host, path, .. } = route;
-    let (scheme, default_port) = if route.tls.is_some() { ("https", 443) } else { ("http", 80) };
+    let has_tls = route.tls.is_some()
+        || !public_listeners.is_empty()
+            && others.into_iter().any(|it| it.tls.is_some() && it.host == *host);
+    let (scheme, default_port) = if has_tls { ("https", 443) } else { ("http", 80) };
     let public =
         listeners.find(|(it, _)| *it == scheme && !HostPattern::parse(host).is_localhost());
     (!host.starts_with("*.")).then(|| match public.map(|(_, address)| address.port()) {
@@ -42,16 +51,18 @@ mod tests {
         let both = ["http://[::1]:81".into(), "https://[::1]:443?proxy-protocol".into()];
         let route = |host: &str, tls| Route { host: host.into(), tls, ..Route::default() };
         let tcp = Route { action: RouteAction::Tcp { port: 5432 }, ..Route::default() };
+        let other = route("b.test", Some(RouteTls::Local));
         for (route, listeners, expected) in [
             (route("a.test", Some(RouteTls::Local)), 2, Some("https://a.test/")),
             (route("a.test", Some(RouteTls::Local)), 1, Some("http://a.test:8080/")),
             (route("a.test", None), 2, Some("http://a.test:81/")),
+            (route("b.test", None), 2, Some("https://b.test/")),
             (route("a.localhost", None), 2, Some("http://a.localhost:8080/")),
             (route("*.test", None), 2, None),
             (tcp.clone(), 2, Some("tcp://[::1]:5432")),
             (tcp, 0, None),
         ] {
-            assert_eq!(route_url(&route, 8080, &both[..listeners]).as_deref(), expected);
+            assert_eq!(route_url(&route, [&other], 8080, &both[..listeners]).as_deref(), expected);
         }
     }
 }

@@ -26,7 +26,9 @@ impl CertificateVerifier {
         cache: &AuthCache,
     ) -> Result<Self, AuthConfigError> {
         let authorities = parse_secret(secrets, secret, |pem| {
-            ClientCa::from_pem(&pem).map_err(|_| "is not a CA certificate in PEM format")
+            // Each file in a bundle may start with a byte order mark.
+            let pem = String::from_utf8_lossy(&pem).replace('\u{feff}', "");
+            ClientCa::from_pem(pem.as_bytes()).map_err(|_| "is not a CA certificate in PEM format")
         })?;
         Ok(Self { authorities, verified: cache.verified.clone(), scope: CacheScope::unique() })
     }

@@ -11,6 +11,9 @@ use crate::response_body::ResponseContent;
 
 /// Replaces the error details for clients that are not local.
 const REDACTED_DETAIL: &str = "the service's operator can see the reason with `synod ps`";
+/// The same, for errors that the state of the instances does not explain.
+const REDACTED_TRACE_DETAIL: &str =
+    "the service's operator can see the reason by passing x-synod-trace to `synod why`";
 
 /// An RFC 9457 body, extended with a machine-readable `cause`.
 #[derive(Serialize)]
@@ -93,7 +96,14 @@ fn problem_response(cause: &ErrorCause, show_details: bool) -> Response<Response
         r#type: "about:blank",
         title: cause.title(),
         status: cause.status(),
-        detail: if show_details { cause.to_string() } else { REDACTED_DETAIL.to_owned() },
+        detail: match cause {
+            _ if show_details => cause.to_string(),
+            ErrorCause::PartFailed { .. } if cause.status() < 500 => cause.title().to_owned(),
+            ErrorCause::PartFailed { .. } | ErrorCause::Rejected(_) => {
+                REDACTED_TRACE_DETAIL.to_owned()
+            }
+            _ => REDACTED_DETAIL.to_owned(),
+        },
         cause: cause.code(),
         service: service.filter(|_| show_details),
         instances: if show_details { instances } else { &[] },

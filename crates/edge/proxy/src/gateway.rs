@@ -31,7 +31,7 @@ use synod_registry::{AddressKey, StableAddress};
 use synod_store::{Error as StoreError, KeyRange, Revision, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 
 use self::compile::compile;
@@ -96,6 +96,7 @@ pub struct Gateway {
     applied: Arc<watch::Sender<Revision>>,
     rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
     listeners: Arc<watch::Sender<BTreeMap<String, SocketAddr>>>,
+    credentials_changed: Arc<Notify>,
     /// Whether another gateway has taken over the listeners.
     is_retired: Arc<AtomicBool>,
     /// Separate from the proxy's tasks, so that the sync loop can stop first.
@@ -146,6 +147,7 @@ impl Gateway {
         let rejected = Arc::new(watch::Sender::new(Vec::new()));
         let listeners = Arc::new(watch::Sender::new(BTreeMap::new()));
         let is_retired = Arc::<AtomicBool>::default();
+        let credentials_changed = Arc::<Notify>::default();
         let mut sync = GatewaySync {
             mirror,
             proxy: proxy.clone(),
@@ -155,6 +157,7 @@ impl Gateway {
             revisions: RevisionPublisher::new(Arc::clone(&routed), Arc::clone(&applied)),
             rejected: Arc::clone(&rejected),
             listeners: Arc::clone(&listeners),
+            credentials_changed: Arc::clone(&credentials_changed),
             is_retired: Arc::clone(&is_retired),
         };
         sync.apply().await?;
@@ -162,7 +165,17 @@ impl Gateway {
         sync.inherited.clear();
         let sync_tasks = tasks.child();
         sync_tasks.spawn(SYNC_TASK, sync.run(watcher));
-        Ok(Self { proxy, address, routed, applied, rejected, listeners, is_retired, sync_tasks })
+        Ok(Self {
+            proxy,
+            address,
+            routed,
+            applied,
+            rejected,
+            listeners,
+            credentials_changed,
+            is_retired,
+            sync_tasks,
+        })
     }
 
     #[must_use]
@@ -173,6 +186,7 @@ impl Gateway {
     /// See [`Proxy::set_credentials`].
     pub fn set_credentials(&self, credentials: Arc<GatewayCredentials>) {
         self.proxy.set_credentials(credentials);
+        self.credentials_changed.notify_one();
     }
 
     /// Subscribes to the store revision that routes requests. An instance that is ready at that
@@ -260,6 +274,8 @@ struct GatewaySync {
     revisions: RevisionPublisher,
     rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
     listeners: Arc<watch::Sender<BTreeMap<String, SocketAddr>>>,
+    /// New credentials can break or repair a route.
+    credentials_changed: Arc<Notify>,
     is_retired: Arc<AtomicBool>,
 }
 
@@ -271,6 +287,7 @@ impl GatewaySync {
                 biased;
                 () = self.revisions.publish_next() => continue,
                 update = watcher.next() => Some(update),
+                () = self.credentials_changed.notified() => None,
                 () = sleep_until(retry_at), if self.public_ports.has_unbound() => {
                     retry_at = Instant::now() + BIND_RETRY_INTERVAL;
                     None
@@ -294,6 +311,10 @@ impl GatewaySync {
             // The successor manages the addresses now.
             self.revisions.set_routed(self.mirror.revision());
             return Ok(());
+        }
+        for (route, error) in self.proxy.policy_errors() {
+            let reason = format!("it responds with 503, because {error}");
+            rejected.push(RejectedObject { object: format!("route {route}"), reason });
         }
         rejected.extend(self.public_ports.sync(&self.proxy, &mut self.inherited));
         self.close_stale_listeners(&compiled.addresses).await?;

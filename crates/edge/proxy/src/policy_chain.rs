@@ -4,6 +4,7 @@ mod cors;
 mod headers;
 mod rates;
 
+use std::cell::Cell;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,6 +26,7 @@ use crate::{GatewayCredentials, GatewaySecret};
 pub(crate) struct PolicyChain {
     spec: Arc<Route>,
     secrets: Vec<Option<GatewaySecret>>,
+    lacks_secret: bool,
     in_flight: Arc<AtomicU32>,
     /// Counts the requests that reach no target.
     pub(crate) counters: Arc<RouteCounters>,
@@ -63,7 +65,9 @@ impl PolicyChain {
         if let Some(same) = previous.filter(|old| old.spec == *spec && old.secrets == secrets) {
             return Ok(same.clone());
         }
+        let lacks_secret = Cell::new(false);
         let values = |name: &str| {
+            lacks_secret.set(credentials.secret(&route.app, name).is_none());
             let GatewaySecret { current, previous } = secret(name)?;
             Some(SecretValues { current, previous })
         };
@@ -75,6 +79,7 @@ impl PolicyChain {
         Ok(Arc::new(Self {
             spec: spec.clone(),
             secrets,
+            lacks_secret: lacks_secret.get(),
             in_flight: previous.map(|previous| previous.in_flight.clone()).unwrap_or_default(),
             counters: traffic.route_counters(&route.app, &route.name),
             addresses: AddressFilter::new(policies)?,
@@ -87,6 +92,12 @@ impl PolicyChain {
             response_headers: HeaderEdits::new(&policies.response_headers)?,
             action: ChainAction::new(spec)?,
         }))
+    }
+
+    /// Returns why `auth` cannot work. A missing secret does not count, because a new route can
+    /// arrive before its secrets.
+    pub(crate) fn auth_error(&self) -> Option<&String> {
+        self.auth.as_ref()?.as_ref().err().filter(|_| !self.lacks_secret)
     }
 
     /// Counts a request against `concurrency`, if the route has that limit.

@@ -160,6 +160,17 @@ impl Proxy {
         }
     }
 
+    /// Returns the full name and the error of each route whose policies did not compile.
+    pub(crate) fn policy_errors(&self) -> Vec<(String, String)> {
+        let snapshot = self.state.snapshot.load();
+        let errors = snapshot.config.routes().iter().filter_map(|route| {
+            let chain = snapshot.routes.get(route.index).chain.as_ref()?;
+            let error = chain.as_ref().map_or_else(Some, |chain| chain.auth_error())?;
+            Some((route.full_name(), error.clone()))
+        });
+        errors.collect()
+    }
+
     /// The caller holds `apply_lock`.
     fn swap(&self, config: RoutingConfig, credentials: Arc<GatewayCredentials>) -> Withdrawal {
         let initial_cursor = usize::try_from(self.state.random() >> 33).unwrap_or_default();

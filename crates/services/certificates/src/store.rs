@@ -123,10 +123,12 @@ fn find_certificate(values: &SecretValues, host: &TlsHost) -> Result<SiteCertifi
         RouteTls::Secrets { cert, key } => (host.app.as_str(), cert, key),
         RouteTls::Acme | RouteTls::Local => (TLS_APP, &id, &id),
     };
+    // Each file in a bundle may start with a byte order mark.
+    let text = |pem: &[u8]| String::from_utf8_lossy(pem).replace('\u{feff}', "");
     SiteCertificate::parse(
         &host.name,
-        find_value(values, app, cert)?,
-        find_value(values, app, key)?,
+        text(find_value(values, app, cert)?).as_bytes(),
+        text(find_value(values, app, key)?).as_bytes(),
     )
     .map_err(|error| format!("in the secrets {cert} and {key}, {error}"))
 }

@@ -8,10 +8,12 @@ use crate::skipped::skipped;
 
 const MANIFEST: &str = r#"
 app = "site"
-secret.junk.file = "ca.pem"
+secret.junk.file = "bom.pem"
+secret.clients.file = "app.toml"
 service.web = { run = "$TEST_SERVICE", ports.http = "auto" }
 [route]
 address = { host = "127.0.0.1", tls = "local", respond.body = "by address" }
+devices = { host = "127.0.0.1", path = "/devices", auth.client_ca = "secret.clients", to = "web" }
 public = { host = "www.site.test", tls = "auto", to = "web" }
 tenants = { host = "*.tenants.test", tls = "local", respond.body = "by name" }
 uploaded = { host = "own.site.test", tls = { cert = "secret.junk", key = "secret.junk" }, to = "web" }
@@ -32,6 +34,7 @@ fn serves_local_certificates_and_reports_the_missing_ones() {
     };
     check("synod cert ca > ca.pem; synod cert ls", 0, "no running app has a route with `tls`");
     home.expect_nothing_running();
+    check(r"printf '\357\273\277' | cat - ca.pem > bom.pem", 0, "");
 
     let (https, directory) = (synod_testkit::reserved_address(), synod_testkit::reserved_address());
     let settings =
@@ -41,6 +44,17 @@ fn serves_local_certificates_and_reports_the_missing_ones() {
         format!("curl -sS --cacert ca.pem --connect-to ::{https} --retry 5 --retry-all-errors");
     check(&format!("{curl} https://a.tenants.test/"), 0, "by name");
     check(&format!("{curl} https://127.0.0.1/"), 0, "by address");
+
+    let is_reported = "synod ps 2>&1 | grep 'clients is not a CA certificate'";
+    check(&format!("until {is_reported}; do sleep 0.1; done"), 0, "devices");
+    check(
+        &format!("curl -sS --cacert ca.pem https://127.0.0.1/devices --connect-to ::{https}"),
+        0,
+        "`synod why`",
+    );
+    check("synod secret set clients --file bom.pem", 0, "");
+    check(&format!("while {is_reported}; do sleep 0.1; done"), 0, "");
+    check(&format!("{curl} https://127.0.0.1/devices"), 0, "requires a client certificate");
 
     check("synod cert renew '*.tenants.test'", 0, "valid");
     check("synod cert renew www.site.test", 4, "no public HTTP listener");

@@ -152,7 +152,12 @@ impl AppRow {
         let urls = status
             .routes
             .values()
-            .filter_map(|it| Some((it.name.clone(), route_url(it, gateway_port, listeners)?)))
+            .filter_map(|it| {
+                Some((
+                    it.name.clone(),
+                    route_url(it, status.routes.values(), gateway_port, listeners)?,
+                ))
+            })
             .collect();
         Self { app: status.app.clone(), path: status.path.clone(), state: status.state, urls }
     }

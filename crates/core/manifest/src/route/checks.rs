@@ -51,6 +51,11 @@ pub(super) fn check_route(
         let message = format!("\"auto\" needs one public host name, found {:?}", route.host);
         let help = r#"set host, or write "local" or { cert = "secret.NAME", key = "secret.NAME" }"#;
         reader.report_help(nearest(own, &["tls"]), message, help);
+    } else if route.tls.is_some() && is_localhost(&route.host) {
+        let message =
+            format!("has no effect, because HTTPS listeners do not serve {:?}", route.host);
+        let help = r#"set host to "127.0.0.1", or to a name such as "shop.test""#;
+        reader.report_help(nearest(own, &["tls"]), message, help);
     }
 }
 
@@ -60,9 +65,12 @@ fn nearest<'n>(node: &'n TomlNode, path: &[&str]) -> &'n TomlNode {
     child.unwrap_or(node)
 }
 
+fn is_localhost(host: &str) -> bool {
+    host == "localhost" || host.ends_with(".localhost")
+}
+
 fn is_public_name(host: &str) -> bool {
-    let is_local = host == "localhost" || host.ends_with(".localhost");
-    !is_local && !host.starts_with('*') && host.parse::<IpAddr>().is_err()
+    !is_localhost(host) && !host.starts_with('*') && host.parse::<IpAddr>().is_err()
 }
 
 fn check_redirect(

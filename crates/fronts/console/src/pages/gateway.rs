@@ -91,8 +91,11 @@ fn test_request(frame: &PageFrame) -> Option<ExplainRequest> {
 impl RouteRow {
     fn new(route: &HttpRoute, explainer: &RouteExplainer<'_>, traffic: &AppTraffic) -> Self {
         let is_named = !route.name.is_empty();
+        let others = explainer.config.routes().iter().map(|it| &*it.spec);
         let url = match is_named {
-            true => route_url(&route.spec, explainer.loopback_port, explainer.public_listeners),
+            true => {
+                route_url(&route.spec, others, explainer.loopback_port, explainer.public_listeners)
+            }
             false => Some(format!("http://{}:{}/", route.host, explainer.loopback_port)),
         };
         let is_literal = matches!(route.host, HostPattern::Exact(_)) && !route.path.contains('{');

@@ -70,7 +70,12 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     let routes =
         app.routes.values().filter(|it| !it.is_tcp() && it.host != "*" && !it.path.contains('{'));
     let links = routes
-        .filter_map(|it| Some((it.name.clone(), synod_routing::route_url(it, port, listeners)?)))
+        .filter_map(|it| {
+            Some((
+                it.name.clone(),
+                synod_routing::route_url(it, app.routes.values(), port, listeners)?,
+            ))
+        })
         .collect();
     let marks = changes::marks(&console, &frame, None).await?;
     let charts = traffic.charts(None, &marks);

@@ -19,10 +19,15 @@ pub fn cause(status: &CertificateStatus) -> Option<Cause> {
         (CertificateState::Pending, _) if is_usable(status) => return None,
         (CertificateState::Pending, _) => "one is being ordered; see `synod cert ls`".into(),
         (CertificateState::Disabled, _) => {
-            "none is ordered until SYNOD_GATEWAY_LISTEN has an http:// listener".into()
+            "none is ordered until SYNOD_GATEWAY_LISTEN has an http:// listener; set it, and \
+             restart the daemon"
+                .into()
         }
         (_, CertificateSource::Secret) => {
-            format!("replace the certificate and its key with `synod secret set NAME --app {app}`")
+            format!(
+                "replace the chain (the host's certificate first) and its key: update their files \
+                 and run `synod up`, or use `synod secret set NAME --app {app} --file FILE`"
+            )
         }
         _ => format!("the daemon retries; after a fix, run `synod cert renew {host}`"),
     };
