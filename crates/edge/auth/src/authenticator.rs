@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
+use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use synod_spec::Auth;
 use synod_task::BoxFuture;
 
@@ -114,7 +114,7 @@ impl Authenticator {
         if !identity.keeps_authorization && self.reads_authorization() {
             headers.remove(AUTHORIZATION);
         }
-        for (name, value) in &identity.headers {
+        for (name, value) in identity.headers.iter().filter(|(name, _)| name != SET_COOKIE) {
             headers.append(name, value.clone());
         }
         if let Some(consumer) = &identity.consumer {

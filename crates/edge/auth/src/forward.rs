@@ -58,7 +58,8 @@ impl ForwardAuthClient {
     }
 
     fn identity(&self, response: &HeaderMap) -> Identity {
-        let consumer = self.copied_headers.first().and_then(|name| response.get(name));
+        let first = self.copied_headers.iter().find(|name| *name != header::SET_COOKIE);
+        let consumer = first.and_then(|name| response.get(name));
         let copied = response.iter().filter(|(name, _)| self.copied_headers.contains(name));
         Identity {
             consumer: consumer.filter(|name| !name.is_empty()).cloned(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderName, HeaderValue};
+use http::header::{HeaderName, HeaderValue, SET_COOKIE};
 
 pub const CONSUMER_HEADER: HeaderName = HeaderName::from_static("synod-consumer");
 
@@ -23,6 +23,11 @@ impl Identity {
     #[must_use]
     pub fn consumer(&self) -> Option<&HeaderValue> {
         self.consumer.as_ref()
+    }
+
+    /// Returns the cookies that forward-auth sets for the client.
+    pub fn cookies(&self) -> impl Iterator<Item = &HeaderValue> {
+        self.headers.iter().filter(|(name, _)| name == SET_COOKIE).map(|(_, value)| value)
     }
 
     /// Adds the result of a further method. The first name of the consumer takes precedence.

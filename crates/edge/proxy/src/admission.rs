@@ -62,7 +62,10 @@ impl Admission<'_> {
         if let Some(auth) = &chain.auth {
             let auth = auth.as_ref().map_err(|reason| unavailable(self.route, reason))?;
             match self.authenticate(auth, address).await {
-                Ok(verified) => auth.apply(identity.insert(verified), &mut self.parts.headers),
+                Ok(verified) => {
+                    self.response.cookies.extend(verified.cookies().cloned());
+                    auth.apply(identity.insert(verified), &mut self.parts.headers);
+                }
                 Err(refusal) => return self.refuse(refusal),
             }
         }
@@ -179,7 +182,7 @@ impl Admission<'_> {
         let value = format!("{:016x}{:016x}", hasher.hash_one(0), hasher.hash_one(1));
         let secure = if self.is_https() { "; Secure" } else { "" };
         let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
-        self.response.sticky_cookie = cookie.try_into().ok();
+        self.response.cookies.extend(HeaderValue::try_from(cookie).ok());
         value
     }
 

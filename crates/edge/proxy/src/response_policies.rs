@@ -16,7 +16,8 @@ pub(crate) struct ResponsePolicies {
     pub(crate) rate: RateHeaders,
     pub(crate) permit: Option<ConcurrencyPermit>,
     pub(crate) challenges: Vec<HeaderValue>,
-    pub(crate) sticky_cookie: Option<HeaderValue>,
+    /// From forward-auth and `sticky`. The service's cookies of the same names take precedence.
+    pub(crate) cookies: Vec<HeaderValue>,
     allowed_origin: Option<HeaderValue>,
     gzip: Option<GzipRequest>,
 }
@@ -28,7 +29,7 @@ impl ResponsePolicies {
             rate: RateHeaders::default(),
             permit: None,
             challenges: Vec::new(),
-            sticky_cookie: None,
+            cookies: Vec::new(),
             allowed_origin: chain.cors.as_ref().and_then(|cors| cors.allowed_origin(request)),
             gzip: policies.compress.then(|| GzipRequest::new(request)),
         }
@@ -36,7 +37,7 @@ impl ResponsePolicies {
 
     /// Changes the response's head, and returns the policies for its body.
     pub(crate) fn apply(
-        self,
+        mut self,
         method: &Method,
         response: &mut Response<ResponseContent>,
     ) -> BodyPolicies {
@@ -55,7 +56,8 @@ impl ResponsePolicies {
             headers.append(WWW_AUTHENTICATE, challenge);
         }
         self.chain.response_headers.apply(headers);
-        if let Some(cookie) = self.sticky_cookie.filter(|cookie| !sets_cookie(headers, cookie)) {
+        self.cookies.retain(|cookie| !sets_cookie(headers, cookie));
+        for cookie in self.cookies {
             headers.append(SET_COOKIE, cookie);
         }
         if let Some(cors) = &self.chain.cors {

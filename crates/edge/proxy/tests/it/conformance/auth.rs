@@ -220,6 +220,7 @@ async fn login(request: http::Request<hyper::body::Incoming>) -> Response<Full<B
     let response = Response::builder();
     let response = match headers["cookie"].as_str() {
         Some("valid") => response.status(202).header("x-email", "a@b.test").header("x-other", "1"),
+        Some("aging") => response.header("set-cookie", "a=1").header("set-cookie", "b=2"),
         Some("anonymous") => response,
         Some("expired") => {
             let response = response.status(302).header("location", "/login");
@@ -246,6 +247,10 @@ async fn forward_auth() {
             strip = true
             auth.forward = {{ to = "{to}/check?group=a", headers = ["x-email"] }}
             to = "api"
+            [route.refreshing]
+            path = "/refreshing"
+            auth.forward = {{ to = "{to}/check", headers = ["set-cookie"] }}
+            to = "api"
             [route.hasty]
             auth.forward = {{ to = "{to}/check", timeout = "10ms" }}
             to = "api"
@@ -261,6 +266,12 @@ async fn forward_auth() {
                 .forwards("x-other", None)
                 .expect("/json/body", "data"),
             forged(session("anonymous")).backend("api"),
+            session("aging").returns("set-cookie", None),
+            row("GET /refreshing")
+                .header("cookie", "aging")
+                .returns("set-cookie", "a=1, b=2")
+                .forwards("set-cookie", None)
+                .forwards(CONSUMER, None),
             session("malformed").status(403).returns("connection", None),
             session("expired")
                 .status(302)
