@@ -38,10 +38,10 @@ impl GzipRequest {
 
     /// Adjusts a response's headers, and returns whether its body must be compressed.
     pub(crate) fn negotiate(self, status: StatusCode, headers: &mut HeaderMap) -> bool {
-        if status == StatusCode::NOT_MODIFIED {
+        if matches!(status, StatusCode::NOT_MODIFIED | StatusCode::PARTIAL_CONTENT) {
             // A cache copies these headers to the response that it has stored.
             add_vary(headers, "accept-encoding");
-            if self.is_accepted && self.has_weak_validator {
+            if status == StatusCode::NOT_MODIFIED && self.is_accepted && self.has_weak_validator {
                 weaken_etag(headers);
             }
             return false;
@@ -61,7 +61,7 @@ impl GzipRequest {
 }
 
 fn is_eligible(status: StatusCode, headers: &HeaderMap) -> bool {
-    !matches!(status.as_u16(), ..200 | 204..=206)
+    !matches!(status.as_u16(), ..200 | 204 | 205)
         && header_text(headers, header::CONTENT_LENGTH).parse().unwrap_or(u64::MAX) >= LENGTH_MIN
         && is_compressible(header_text(headers, header::CONTENT_TYPE))
         && !EXCLUDING_HEADERS.into_iter().any(|name| headers.contains_key(name))

@@ -212,6 +212,9 @@ async fn gzip_follows_the_headers_of_request_and_response() {
     let mirror = serve(|request| async move {
         let mut response = Response::new(Full::from("x".repeat(2000)));
         *response.headers_mut() = request.headers().clone();
+        if request.headers().contains_key("range") {
+            *response.status_mut() = http::StatusCode::PARTIAL_CONTENT;
+        }
         response
     });
     let gzip = |line| row(line).header("accept-encoding", "gzip");
@@ -229,6 +232,10 @@ async fn gzip_follows_the_headers_of_request_and_response() {
     });
     harness.check(compressed).await;
     let unchanged = [
+        text(gzip("GET /"))
+            .header("range", "bytes=0-")
+            .status(206)
+            .returns("vary", "accept-encoding"),
         text(row("GET /")).returns("vary", "accept-encoding").returns("etag", "\"1\""),
         text(gzip("GET /")).header("cache-control", "public, no-transform"),
         text(gzip("GET /")).header("content-range", "bytes 0-1999/3000"),
