@@ -25,7 +25,7 @@ use synod_jobs::{AppRecord, AppState, keys};
 use synod_manifest::ManifestOptions;
 use synod_proxy::{Gateway, GatewayCredentials, GatewayOptions, GatewaySecret};
 use synod_registry::{AddressKey, InstanceHealth, Protocol, RegisteredPort, Registration};
-use synod_spec::App;
+use synod_spec::{App, EndpointPart, Template, TemplateSegment};
 use synod_store::{Op, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;
 use synod_testkit::MemoryStore;
@@ -72,7 +72,11 @@ impl Harness {
         harness
     }
 
-    async fn apply(&self, app: App) {
+    /// Also refers to every route, so that each gets a stable address.
+    async fn apply(&self, mut app: App) {
+        let reference = |route| TemplateSegment::Route { route, part: EndpointPart::Url };
+        let segments = app.routes.keys().cloned().map(reference).collect();
+        app.services.values_mut().next().unwrap().run.push(Template { segments });
         self.put(&keys::app(&app.name), encode_app(app)).await;
     }
 

@@ -163,7 +163,18 @@ fn stock_key() -> AddressKey {
 async fn routes_by_host_name_and_stable_address() {
     let fixture = TestGateway::new().await;
     let routes = [route("all", "/", &[("web", 1)]), route("api", "/api", &[("stock", 1)])];
+    let segment = synod_spec::TemplateSegment::Route {
+        route: "api".into(),
+        part: synod_spec::EndpointPart::Url,
+    };
+    let reference =
+        synod_jobs::format::HasRepr::to_repr(&synod_spec::Template { segments: vec![segment] });
+    let mut referring = shop(&routes);
+    referring["app"]["services"]["web"]["env"] = json!({ "API": reference });
+    fixture.put("apps/shop", &referring).await;
+    // The address of `api` outlives the reference, and `all` never needs one.
     fixture.put("apps/shop", &shop(&routes)).await;
+    assert_eq!(fixture.address(&AddressKey::route("shop", "all")).await, None);
     fixture.register("web", text_endpoint("web").await, InstanceHealth::Passing).await;
     fixture.register("stock", text_endpoint("stock").await, InstanceHealth::Passing).await;
     for (host, path, expected) in [

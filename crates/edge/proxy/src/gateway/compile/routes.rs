@@ -9,12 +9,15 @@ use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
     TcpRoute, UpstreamProtocol,
 };
-use synod_spec::{App, Policies, ROUTE_TIMEOUT, Route, RouteAction, RouteConditions};
+use synod_spec::{
+    App, Policies, ROUTE_TIMEOUT, Route, RouteAction, RouteConditions, Service, TemplateSegment,
+};
 
 use super::{ConfigCompiler, RejectedObject};
 
 impl ConfigCompiler<'_> {
     pub(super) fn add_routes(&mut self, app: &App) {
+        let referenced = referenced_routes(app);
         for spec in app.routes.values() {
             let object = format!("route {}/{}", app.name, spec.name);
             let route = self.compile_route(&app.name, spec);
@@ -24,14 +27,18 @@ impl ConfigCompiler<'_> {
                     continue;
                 }
             }
+            // A stable address takes a port, and only references reveal it. It outlives its last
+            // reference, because old instances may still use it.
             let key = AddressKey::route(&app.name, &spec.name);
+            let addresses = &self.mirror.addresses;
+            let recorded = addresses.own_address(&key).or_else(|| addresses.shared_address(&key));
             if let RouteAction::Tcp { port } = spec.action {
                 self.add_tcp_route(route, port, key, object);
             } else {
-                self.add_listener(
-                    key,
-                    ListenerConfig::Http(RouteTable::for_any_host(route.clone())),
-                );
+                if recorded.is_some() || referenced.contains(&*spec.name) {
+                    let table = RouteTable::for_any_host(route.clone());
+                    self.add_listener(key, ListenerConfig::Http(table));
+                }
                 self.add_gateway_route(route, object);
             }
         }
@@ -140,6 +147,16 @@ impl MatchKey {
         let methods = methods.into_iter().collect();
         Self { host: route.host.to_string(), segments, exact, methods, headers, query }
     }
+}
+
+/// Returns the routes that services name in `${route.NAME.url}` and its like.
+fn referenced_routes(app: &App) -> BTreeSet<&str> {
+    let segments = app.services.values().flat_map(Service::segments);
+    let names = segments.filter_map(|segment| match segment {
+        TemplateSegment::Route { route, .. } => Some(route.as_str()),
+        _ => None,
+    });
+    names.collect()
 }
 
 /// Converts a manifest's timeout. The default value limits idle time, and any other limits the
