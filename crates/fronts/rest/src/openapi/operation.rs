@@ -234,6 +234,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
             "application" => ("string", "Names of configurations, separated by commas."),
             "config" => ("string", "The configuration's name in the app's manifest."),
             "decision" => ("string", "The action to take."),
+            "host" => ("string", "The host of a route with `tls`."),
             "key" => ("string", "The key's name. It may contain slashes."),
             "label" => ("string", "`main` or `master`: the current version."),
             "member" => ("string", "The member's id, in hexadecimal."),
