@@ -37,7 +37,7 @@ pub struct AttemptTicket {
     epoch: u64,
 }
 
-/// What an attempt shows about its endpoint.
+/// An attempt's result, as evidence of its endpoint's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptOutcome {
     Failure,

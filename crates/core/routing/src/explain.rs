@@ -30,7 +30,7 @@ pub struct ExplainRequest {
     pub headers: Vec<String>,
 }
 
-/// What the gateway would do with a request.
+/// The gateway's handling of a hypothetical request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RouteExplanation {
@@ -42,7 +42,7 @@ pub struct RouteExplanation {
     pub route: Option<String>,
     /// The route's policies, in the order in which they apply.
     pub policies: Vec<ExplainedPolicy>,
-    /// What happens to a request that passes the policies.
+    /// The action for a request that passes the policies.
     pub action: String,
     /// The status, if the gateway responds without calling a service.
     pub status: Option<u16>,

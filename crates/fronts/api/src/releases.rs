@@ -50,6 +50,6 @@ pub struct RollbackResponse {
     /// The release that is restored.
     pub to: u64,
     pub plan: ApplyPlan,
-    /// What the rollback cannot bring back, as text for the user.
+    /// The things that the rollback cannot bring back, as text for the user.
     pub not_restored: Vec<String>,
 }

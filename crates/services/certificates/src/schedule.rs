@@ -13,7 +13,7 @@ const BACKOFF_MINUTES: [u64; 5] = [1, 4, 15, 60, 240];
 /// The longest window of Let's Encrypt's rate limits.
 const RETRY_AFTER_MS_MAX: u64 = 7 * DAY_MS;
 
-/// What the store holds for a host.
+/// The stored state of a host.
 #[derive(Clone, Debug)]
 pub(crate) struct HostState {
     pub(crate) host: TlsHost,

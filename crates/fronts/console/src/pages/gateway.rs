@@ -31,7 +31,7 @@ struct RouteRow {
     path: String,
     conditions: String,
     url: Option<String>,
-    /// What a route without targets does.
+    /// The action of a route without targets.
     action: &'static str,
     policies: Vec<ExplainedPolicy>,
     targets: Vec<TargetRow>,
