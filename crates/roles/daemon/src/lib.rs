@@ -60,7 +60,7 @@ pub fn run(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
 
 fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
     synod_sys::signal::ignore_write_signals();
-    // Only the packaged unit sets this. Other units may grant the capability for the services' sake.
+    // This is opt-in, because a unit may grant the capability for the services' sake.
     let withholds_bind = std::env::var("SYNOD_WITHHOLD_BIND").is_ok_and(|value| value == "1");
     // This must precede the first thread.
     if withholds_bind && let Err(error) = synod_sys::port::withhold_bind_capability() {
