@@ -111,7 +111,7 @@ fn bind(listener: &PublicListener, current: &[PublicListener]) -> Result<TcpList
             io::ErrorKind::AddrInUse => (FailureKind::Conflict, "the port is in use; free it"),
             io::ErrorKind::PermissionDenied => (
                 FailureKind::Denied,
-                "the port is privileged; run the daemon as the system unit synod@USER",
+                "the port is privileged; give the system unit synod@USER CAP_NET_BIND_SERVICE",
             ),
             _ => (FailureKind::Failed, &*format!("{error}; give this machine that address")),
         };
