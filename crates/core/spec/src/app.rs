@@ -1,10 +1,14 @@
 //! The types that describe a validated app.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{ConfigSpec, FileSource, Listener, Reload, Resilience, Route, SecretSource, Template};
+use crate::{
+    Artifact, ConfigSpec, Container, FileSource, Listener, Reload, Resilience, Resources, Route,
+    SecretSource, Template,
+};
 
 /// An app with every default filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +51,7 @@ pub struct Service {
     pub name: String,
     pub kind: Kind,
     /// The program and its arguments. A program without a slash is looked up in `PATH`; one with
-    /// a slash is relative to `dir`.
+    /// a slash is relative to `dir`. With an image, this replaces its command, and may be empty.
     pub run: Vec<Template>,
     /// The absolute working directory.
     pub dir: PathBuf,
@@ -83,6 +87,10 @@ pub struct Service {
     pub update_order: Option<UpdateOrder>,
     /// Applies to calls through the service's stable addresses.
     pub resilience: Resilience,
+    /// `None` for a plain process.
+    pub container: Option<Box<Container>>,
+    pub artifact: Option<Artifact>,
+    pub resources: Resources,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +116,8 @@ pub struct Port {
     /// The number, or `None` for a free one per instance.
     pub number: Option<u16>,
     pub protocol: Protocol,
+    /// The host addresses that relay to this port.
+    pub publish: Vec<SocketAddr>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -171,6 +181,8 @@ pub struct Probe {
 pub enum ProbeAction {
     /// The command succeeds. It runs with `sh -c`, in the instance's directory and environment.
     Exec { command: String },
+    /// As `Exec`, but without a shell, which an image may lack.
+    ExecArgs { args: Vec<String> },
     /// The standard gRPC health service on the port returns `SERVING`.
     Grpc {
         port: String,
@@ -202,6 +214,17 @@ pub struct Restart {
     pub ok_exit: Vec<i32>,
     /// The maximum number of consecutive failed attempts of a task; `None` for no limit.
     pub tries: Option<u32>,
+    pub when: RestartWhen,
+}
+
+/// The exits after which a service is started again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RestartWhen {
+    #[default]
+    Always,
+    Never,
+    /// Exits that `ok_exit` does not list.
+    OnFailure,
 }
 
 /// Settings for an instance's graceful shutdown.

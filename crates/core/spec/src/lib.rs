@@ -6,6 +6,7 @@
 mod app;
 mod config;
 mod config_usage;
+mod container;
 mod install;
 mod listener;
 mod path;
@@ -18,11 +19,15 @@ mod template;
 
 pub use app::{
     App, Build, Health, Kind, Need, NeedCondition, OnDead, Overlap, Port, Probe, ProbeAction,
-    Protocol, Restart, Retention, SagaAction, SagaSpec, SagaStep, Schedule, Service, StartAt, Stop,
-    Subscription, UpdateOrder,
+    Protocol, Restart, RestartWhen, Retention, SagaAction, SagaSpec, SagaStep, Schedule, Service,
+    StartAt, Stop, Subscription, UpdateOrder,
 };
 pub use config::{
     ConfigFormat, ConfigSource, ConfigSpec, FileSource, Reload, SecretSource, check_file_name,
+};
+pub use container::{
+    Artifact, Container, Dockerfile, DockerfileBuild, Image, ImageSource, Mount, MountSource,
+    NetworkMode, Resources,
 };
 pub use install::is_install_only;
 pub use listener::Listener;
