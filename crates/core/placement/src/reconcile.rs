@@ -323,8 +323,9 @@ impl<'a> Planner<'a> {
     fn check_blockers(&mut self, slot: &SlotInstances<'a>, instance: &Instance) -> Vec<String> {
         let has_run = slot.current_attempted || instance.restarts > 0;
         let mut wait_reasons = self.blockers_outside_slot(instance, has_run);
-        let is_occupied = slot.old.is_some() || slot.stopping_count() > 0;
-        if !wait_reasons.is_empty() || !is_occupied || !self.stops_first(slot) {
+        let blocking_old = slot.old.filter(|_| self.stops_first(slot));
+        let is_occupied = blocking_old.is_some() || slot.stopping_count() > 0;
+        if !wait_reasons.is_empty() || !is_occupied || !self.view.job.spec.stops_first() {
             return wait_reasons;
         }
         if self.view.job.spec.kind == Kind::Task && slot.old.is_some() {
@@ -334,7 +335,7 @@ impl<'a> Planner<'a> {
             wait_reasons.push(format!("the previous run has not finished; {restart}"));
             return wait_reasons;
         }
-        slot.old.into_iter().for_each(|old| self.stop_or_remove(old));
+        blocking_old.into_iter().for_each(|old| self.stop_or_remove(old));
         wait_reasons.push("the previous instance has not exited".to_owned());
         wait_reasons
     }

@@ -155,6 +155,10 @@ fn uses_current_directory(view: &JobView<'_>, observed: ObservedInstance<'_>) ->
 /// been ready and may be again, or a running task.
 fn has_work(view: &JobView<'_>, observed: ObservedInstance<'_>) -> bool {
     let ObservedInstance { instance, status } = observed;
+    // The instance of an aborted rebuild may be ready, but has never had a request.
+    if instance.directory > view.job.directories.current {
+        return false;
+    }
     let is_claimed = |port: &u16| view.ports_to_release.contains(port);
     if status.is_some_and(|status| status.ports.values().any(is_claimed)) {
         return false;

@@ -165,6 +165,24 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
     })
 }
 
+#[test]
+fn aborted_rebuild_does_not_take_over_the_slot() {
+    use JobModelEvent::{Agent, NewVersion, Rebuild, Reconcile};
+
+    let mut model = JobModel::new(job_with_data());
+    let serve = [Reconcile, Agent(0, None), Agent(0, None)];
+    let update = [NewVersion, Reconcile];
+    let rebuild = [Rebuild(RebuildStep::Start), Reconcile, Agent(2, None), Agent(2, None)];
+    for event in [&serve[..], &update, &rebuild, &[Rebuild(RebuildStep::Abort), Reconcile]].concat()
+    {
+        apply_event(&mut model, event);
+    }
+    let rebuilding = model.instances.values().find(|instance| instance.directory == 1).unwrap();
+    assert_eq!(rebuilding.desired, Desired::Stop);
+    model.settle();
+    model.assert_converged();
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
