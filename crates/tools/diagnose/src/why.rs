@@ -4,6 +4,7 @@ mod facts;
 mod failed_requests;
 mod history;
 mod log_text;
+mod policies;
 mod request;
 mod trace;
 mod values;
@@ -29,6 +30,7 @@ pub async fn diagnose_all(
     let mut causes = diagnose_services(&facts, None);
     values::add(client, apps, &facts, None, &mut causes).await?;
     for status in apps {
+        causes.extend(policies::unavailable(client, &status.app).await?);
         causes.extend(stalled::causes(client, &status.app, None).await);
     }
     Ok(causes)
@@ -94,6 +96,9 @@ pub async fn diagnose_app(
     failed_requests::add(client, reader, &mut facts, service).await?;
     let mut causes = diagnose_services(&facts, service.map(|service| (app, service)));
     values::add(client, &apps, &facts, service, &mut causes).await?;
+    if service.is_none() {
+        causes.extend(policies::unavailable(client, app).await?);
+    }
     causes.extend(stalled::causes(client, app, service).await);
     Ok(causes)
 }

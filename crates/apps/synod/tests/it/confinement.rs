@@ -121,3 +121,19 @@ fn confined_gateway_resolves_names_and_restarts_the_daemon() {
     home.shell("synod down").expect_code(0);
     home.expect_nothing_running();
 }
+
+#[test]
+fn why_names_an_unusable_policy() {
+    let home = TestHome::new();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let address = listener.local_addr().expect("an address");
+    thread::spawn(move || listener.incoming().for_each(drop));
+    let policy = format!("auth.forward.to = \"http://{address}/\"");
+    let keys = r#"auth.keys.consumers = { acme = "secret.acme" }"#;
+    home.manifest("app.toml", &MANIFEST.replace(keys, &policy));
+    home.shell("ACME_KEY=one synod up --detach").expect_code(0);
+    assert_eq!(status_on(&connect(home.gateway_port(), ""), "one"), 503);
+    wait_for("the diagnosis", || {
+        home.shell("synod why | grep 'route door/keys is unavailable'").0.status.success()
+    });
+}
