@@ -58,7 +58,7 @@ pub(crate) fn next_restart_state(
     let ObservedInstance { instance, status } = ended;
     let exit = status.and_then(|status| status.exit.clone());
     if !ended.is_exited() || instance.desired == Desired::Stop {
-        let failures = if ended.is_exited() { 0 } else { instance.failures };
+        let failures = if instance.desired == Desired::Stop { 0 } else { instance.failures };
         return RestartState { failures, not_before_ms: 0, previous_exit: exit };
     }
     let ended_ms = exit.as_ref().map_or(now_ms, |exit| exit.at_ms);

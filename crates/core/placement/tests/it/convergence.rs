@@ -172,7 +172,8 @@ fn aborted_rebuild_does_not_take_over_the_slot() {
     let mut model = JobModel::new(job_with_data());
     let serve = [Reconcile, Agent(0, None), Agent(0, None)];
     let update = [NewVersion, Reconcile];
-    let rebuild = [Rebuild(RebuildStep::Start), Reconcile, Agent(2, None), Agent(2, None)];
+    let rebuild =
+        [Rebuild(RebuildStep::Start), Reconcile, Agent(2, None), Agent(2, None), Agent(2, None)];
     for event in [&serve[..], &update, &rebuild, &[Rebuild(RebuildStep::Abort), Reconcile]].concat()
     {
         apply_event(&mut model, event);
