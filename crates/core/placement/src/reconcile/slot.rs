@@ -155,7 +155,7 @@ fn uses_current_directory(view: &JobView<'_>, observed: ObservedInstance<'_>) ->
 /// been ready and may be again, or a running task.
 fn has_work(view: &JobView<'_>, observed: ObservedInstance<'_>) -> bool {
     let ObservedInstance { instance, status } = observed;
-    // The instance of an aborted rebuild may be ready, but has never had a request.
+    // The instance of an aborted rebuild may become ready, but its directory is incomplete.
     if instance.directory > view.job.directories.current {
         return false;
     }

@@ -172,10 +172,9 @@ fn aborted_rebuild_does_not_take_over_the_slot() {
     let mut model = JobModel::new(job_with_data());
     let serve = [Reconcile, Agent(0, None), Agent(0, None)];
     let update = [NewVersion, Reconcile];
-    let rebuild =
-        [Rebuild(RebuildStep::Start), Reconcile, Agent(2, None), Agent(2, None), Agent(2, None)];
-    for event in [&serve[..], &update, &rebuild, &[Rebuild(RebuildStep::Abort), Reconcile]].concat()
-    {
+    let abort = [Rebuild(RebuildStep::Start), Reconcile, Rebuild(RebuildStep::Abort)];
+    let become_ready = [Agent(2, None), Agent(2, None), Reconcile];
+    for event in [&serve[..], &update, &abort, &become_ready].concat() {
         apply_event(&mut model, event);
     }
     let rebuilding = model.instances.values().find(|instance| instance.directory == 1).unwrap();
