@@ -72,6 +72,27 @@ check "the unit restarts with them in it" inside systemctl restart synod@shop
 check "a daemon that is killed" inside systemctl kill --kill-whom=main --signal=KILL synod@shop
 check "comes back" eventually is_back
 check "to the same instances" test "$(instances)" = "$before"
+
+inside mkdir /etc/systemd/system/synod@shop.service.d
+inside tee /etc/systemd/system/synod@shop.service.d/public.conf >/dev/null <<END
+[Service]
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+Environment=SYNOD_WITHHOLD_BIND=1
+Environment=SYNOD_GATEWAY_LISTEN=http://127.0.0.1:80,https://127.0.0.1:443
+END
+inside systemctl daemon-reload
+check "the unit restarts with public listeners" inside systemctl restart synod@shop
+check "a route with TLS is applied" as_shop \
+    'printf "[route.tls]\nhost = \"shop.test\"\ntls = \"local\"\nto = \"web\"\n" >>app.toml && synod up --detach && synod restart'
+check "port 80 redirects to port 443" eventually inside curl --silent --fail --insecure --location \
+    --resolve shop.test:80:127.0.0.1 --resolve shop.test:443:127.0.0.1 http://shop.test/
+for pid in $(instances | grep -o '[0-9]*$'); do
+    check "an instance has no capability" inside grep -qx 'CapEff:.0*' "/proc/$pid/status"
+done
+inside sed -i 's/LISTEN=.*/LISTEN=/' /etc/systemd/system/synod@shop.service.d/public.conf
+inside systemctl daemon-reload
+check "the unit restarts without public listeners" inside systemctl restart synod@shop
+
 check "a stopped unit" inside systemctl stop synod@shop
 check "leaves the app serving" greets
 
