@@ -1,15 +1,18 @@
-//! Control groups, for killing all descendants of a process at once.
+//! Control groups, for limiting all descendants of a process and killing them at once.
 //!
 //! Version 2 has `cgroup.kill`. If only version 1 is writable, the freezer is used: freeze the
 //! group so that nothing can fork, send KILL to all, and thaw. If neither is writable, callers fall
 //! back to process groups.
 
+mod limits;
+
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub use self::limits::{CgroupLimit, LimitError, UnenforcedLimit};
 use crate::process::Process;
 use crate::signal::Signal;
 
@@ -38,6 +41,8 @@ impl fmt::Display for Containment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cgroup {
     directory: PathBuf,
+    /// The directories that hold limits, one per hierarchy. They may include `directory`.
+    limit_paths: Vec<PathBuf>,
 }
 
 /// The longest wait for a freeze, after which the processes are killed anyway.
@@ -48,8 +53,12 @@ impl Cgroup {
     /// there is none.
     #[must_use]
     pub fn create(name: &str) -> Option<Self> {
-        current_cgroups().into_iter().find_map(|parent| {
-            let group = Self { directory: parent.join(name) };
+        Self::create_in(&Hierarchies::current(), name)
+    }
+
+    fn create_in(hierarchies: &Hierarchies, name: &str) -> Option<Self> {
+        hierarchies.killable().into_iter().find_map(|parent| {
+            let group = Self::from_path(parent.join(name));
             match fs::create_dir(&group.directory) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -70,7 +79,18 @@ impl Cgroup {
     /// Refers to an existing group by its [`Cgroup::path`].
     #[must_use]
     pub fn from_path(directory: PathBuf) -> Self {
-        Self { directory }
+        Self { directory, limit_paths: Vec::new() }
+    }
+
+    /// Adds the [`Cgroup::limit_paths`] of an existing group.
+    #[must_use]
+    pub fn with_limit_paths(self, limit_paths: Vec<PathBuf>) -> Self {
+        Self { limit_paths, ..self }
+    }
+
+    #[must_use]
+    pub fn limit_paths(&self) -> &[PathBuf] {
+        &self.limit_paths
     }
 
     #[must_use]
@@ -100,16 +120,35 @@ impl Cgroup {
         OpenOptions::new().write(true).open(self.directory.join("cgroup.procs"))
     }
 
-    /// Returns the processes in the group, or none if the group is gone.
+    /// Opens `cgroup.procs` in each directory that holds limits.
+    pub(crate) fn open_limit_procs(&self) -> io::Result<Vec<File>> {
+        self.limit_paths.iter().map(|path| Self::from_path(path.clone()).open_procs()).collect()
+    }
+
+    /// Moves the process `pid` into the group and under its limits.
+    ///
+    /// # Errors
+    /// Fails if the group or the process is gone, or if the move is not permitted.
+    pub fn add(&self, pid: u32) -> io::Result<()> {
+        self.paths()
+            .try_for_each(|path| write_existing(&path.join("cgroup.procs"), &pid.to_string()))
+    }
+
+    /// Returns the processes in the group and its descendants, or none if the group is gone.
     ///
     /// # Errors
     /// Fails if the group cannot be read.
     pub fn pids(&self) -> io::Result<Vec<u32>> {
-        match fs::read_to_string(self.directory.join("cgroup.procs")) {
-            Ok(text) => Ok(text.lines().filter_map(|line| line.parse().ok()).collect()),
-            Err(error) if is_gone(&error) => Ok(Vec::new()),
-            Err(error) => Err(error),
+        let mut pids = Vec::new();
+        for group in subtree(&self.directory) {
+            match fs::read_to_string(group.join("cgroup.procs")) {
+                Ok(text) => pids.extend(text.lines().filter_map(|line| line.parse::<u32>().ok())),
+                // A threaded descendant cannot be read, and its parent lists its processes.
+                Err(error) if is_gone(&error) || group != self.directory => {}
+                Err(error) => return Err(error),
+            }
         }
+        Ok(pids)
     }
 
     /// Sends KILL to every process in the group, without letting any fork. They may take a moment
@@ -129,15 +168,19 @@ impl Cgroup {
         }
     }
 
-    /// Removes the empty group.
+    /// Removes the empty group and its descendants from all hierarchies.
     ///
     /// # Errors
     /// Fails with `ResourceBusy` if the group still contains a process, even a zombie.
     pub fn remove(&self) -> io::Result<()> {
-        match fs::remove_dir(&self.directory) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
+        let mut result = Ok(());
+        for group in self.paths().flat_map(|path| subtree(path)) {
+            match fs::remove_dir(group) {
+                Err(error) if !is_gone(&error) => result = Err(error),
+                _ => {}
+            }
         }
+        result
     }
 
     /// Like [`Cgroup::remove`], but blocks for up to `timeout` while the kernel releases exited
@@ -160,9 +203,19 @@ impl Cgroup {
     /// Returns the number of OOM kills in the group, if the kernel counts them.
     #[must_use]
     pub fn out_of_memory_kills(&self) -> Option<u64> {
-        let text = fs::read_to_string(self.directory.join("memory.events")).ok()?;
-        let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "))?;
-        count.trim().parse().ok()
+        let count = |file: PathBuf| -> Option<u64> {
+            let text = fs::read_to_string(file).ok()?;
+            text.lines().find_map(|line| line.strip_prefix("oom_kill "))?.trim().parse().ok()
+        };
+        count(self.directory.join("memory.events")).or_else(|| {
+            // Version 1 counts a kill only in the group of the killed process.
+            let groups = self.limit_paths.iter().flat_map(|path| subtree(path));
+            groups.filter_map(|group| count(group.join("memory.oom_control"))).reduce(|a, b| a + b)
+        })
+    }
+
+    fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.limit_paths.iter().filter(|path| **path != self.directory).chain([&self.directory])
     }
 
     fn freeze_and_kill(&self) -> io::Result<()> {
@@ -210,35 +263,62 @@ fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ENODEV)
 }
 
-/// Returns this process's cgroups, best hierarchy first.
-fn current_cgroups() -> Vec<PathBuf> {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    parse_cgroup_paths(&groups, &mounts)
+fn write_existing(path: &Path, text: &str) -> io::Result<()> {
+    OpenOptions::new().write(true).truncate(true).open(path)?.write_all(text.as_bytes())
 }
 
-fn parse_cgroup_paths(groups: &str, mounts: &str) -> Vec<PathBuf> {
-    let find_mount = |kind: &str, option: Option<&str>| {
-        mounts.lines().find_map(|line| {
+/// Returns `group` and its descendants, children first.
+fn subtree(group: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(group).into_iter().flatten().flatten();
+    let children = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    children.flat_map(|child| subtree(&child.path())).chain([group.to_owned()]).collect()
+}
+
+/// Finds a process's group in each mounted hierarchy.
+struct Hierarchies {
+    groups: String,
+    mounts: String,
+}
+
+impl Hierarchies {
+    fn current() -> Self {
+        Self {
+            groups: fs::read_to_string("/proc/self/cgroup").unwrap_or_default(),
+            mounts: fs::read_to_string("/proc/self/mounts").unwrap_or_default(),
+        }
+    }
+
+    /// Returns the groups in the hierarchies that can kill, best first.
+    fn killable(&self) -> Vec<PathBuf> {
+        [self.v2(), self.v1("freezer")].into_iter().flatten().collect()
+    }
+
+    fn v1(&self, controller: &str) -> Option<PathBuf> {
+        Some(self.mount_point("cgroup", Some(controller))?.join(self.group(controller)?))
+    }
+
+    fn v2(&self) -> Option<PathBuf> {
+        Some(self.mount_point("cgroup2", None)?.join(self.group("")?))
+    }
+
+    fn mount_point(&self, kind: &str, option: Option<&str>) -> Option<&Path> {
+        self.mounts.lines().find_map(|line| {
             let fields: Vec<&str> = line.split(' ').collect();
             let [_, mount_point, found, options, ..] = fields[..] else { return None };
             let matches = found == kind
                 && option.is_none_or(|option| options.split(',').any(|name| name == option));
-            matches.then(|| PathBuf::from(mount_point))
+            matches.then(|| Path::new(mount_point))
         })
-    };
-    let path = |controllers: &str| {
-        groups.lines().find_map(|line| {
+    }
+
+    fn group(&self, controller: &str) -> Option<&str> {
+        self.groups.lines().find_map(|line| {
             let mut fields = line.splitn(3, ':');
             let found = fields.nth(1)?;
             let path = fields.next()?;
-            let matches = found.split(',').any(|name| name == controllers);
-            matches.then(|| path.trim_start_matches('/').to_owned())
+            found.split(',').any(|name| name == controller).then(|| path.trim_start_matches('/'))
         })
-    };
-    let v2 = find_mount("cgroup2", None).zip(path(""));
-    let v1 = find_mount("cgroup", Some("freezer")).zip(path("freezer"));
-    [v2, v1].into_iter().flatten().map(|(mount, path)| mount.join(path)).collect()
+    }
 }
 
 #[cfg(test)]
@@ -252,6 +332,10 @@ cgroup /sys/fs/cgroup/cpu cgroup rw,cpu,cpuacct 0 0
 cgroup /sys/fs/cgroup/freezer cgroup rw,freezer 0 0
 cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
 ";
+
+    fn parse_cgroup_paths(groups: &str, mounts: &str) -> Vec<PathBuf> {
+        Hierarchies { groups: groups.into(), mounts: mounts.into() }.killable()
+    }
 
     #[test]
     fn prefers_cgroup_v2() {
@@ -270,7 +354,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
     /// that this machine has.
     #[test]
     fn kills_processes_outside_process_group() {
-        for parent in current_cgroups() {
+        for parent in Hierarchies::current().killable() {
             let name = format!("synod-test-{}", crate::random::hex(8).unwrap());
             let group = Cgroup::from_path(parent.join(name));
             if fs::create_dir(group.path()).is_err() {

@@ -35,3 +35,4 @@ pub mod terminal;
 pub mod uptime;
 pub mod usage;
 pub mod user;
+pub mod user_namespace;

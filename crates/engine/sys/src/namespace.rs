@@ -91,7 +91,7 @@ impl Namespaces {
     }
 }
 
-fn unshare(namespace: UnshareFlags) -> io::Result<()> {
+pub(crate) fn unshare(namespace: UnshareFlags) -> io::Result<()> {
     let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
     loop {
         // SAFETY: only `FILES` can invalidate descriptors, and no caller passes it.

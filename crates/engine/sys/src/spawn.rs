@@ -24,7 +24,7 @@ pub struct SpawnOptions {
     /// The full environment.
     pub environment: Vec<(OsString, OsString)>,
     pub directory: PathBuf,
-    /// The cgroup to join before exec, if permitted.
+    /// The cgroup to join before exec, if permitted. The start fails if it cannot join the limits.
     pub cgroup: Option<Cgroup>,
     /// Whether the kernel kills the process when the spawning thread exits.
     pub dies_with_parent: bool,
@@ -54,6 +54,7 @@ impl SpawnOptions {
     pub fn start(&self, streams: ChildStdio, data_lock: Option<&DirectoryLock>) -> io::Result<u32> {
         let (name, args) = self.args.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let cgroup = self.cgroup.as_ref().map(Cgroup::open_procs).transpose()?;
+        let limits = self.cgroup.as_ref().map_or(Ok(Vec::new()), Cgroup::open_limit_procs)?;
         let parent = self.dies_with_parent.then(std::process::id);
         let mut command = Command::new(&self.program);
         command
@@ -75,6 +76,9 @@ impl SpawnOptions {
             if let Some(procs) = &cgroup {
                 // If joining fails, the process still runs, with weaker containment.
                 join_cgroup(procs.as_raw_fd());
+            }
+            for procs in &limits {
+                rustix::io::write(procs, b"0")?;
             }
             context.apply()?;
             // This must follow the user switch, which clears the parent-death signal.
