@@ -91,6 +91,15 @@ impl Namespaces {
     }
 }
 
+/// Moves only the calling thread into a new network namespace, and enables its loopback interface.
+///
+/// # Errors
+/// Fails without `CAP_SYS_ADMIN` in the current user namespace.
+pub fn unshare_network() -> io::Result<()> {
+    unshare(UnshareFlags::NEWNET)?;
+    enable_loopback()
+}
+
 pub(crate) fn unshare(namespace: UnshareFlags) -> io::Result<()> {
     let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
     loop {
