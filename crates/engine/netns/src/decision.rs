@@ -1,0 +1,189 @@
+//! Decides what a name means to a container, and where its connections go.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use crate::address::{HOST_ADDRESS, RESOLVER, is_virtual};
+use crate::{InstanceEntry, NetworkSpec, NetworkTable, ServiceEntry};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    Closed,
+    /// The same port of any of these instances.
+    Containers(Vec<Ipv4Addr>),
+    /// The same loopback address on the host, unless the container listens there itself.
+    Forwarded,
+    /// An address to dial on the host.
+    Host(SocketAddrV4),
+    /// The container's own loopback.
+    Local,
+    Resolver,
+}
+
+pub(crate) fn target(table: &NetworkTable, caller: &NetworkSpec, to: SocketAddrV4) -> Target {
+    let (ip, port) = (*to.ip(), to.port());
+    match ip {
+        _ if to == RESOLVER => Target::Resolver,
+        Ipv4Addr::LOCALHOST if table.loopback_ports.contains(&port) => Target::Forwarded,
+        _ if ip.is_loopback() => Target::Local,
+        HOST_ADDRESS if caller.opens_host() => host_port(port),
+        _ if instances(table).any(|it| it.address == Some(ip)) => Target::Containers(vec![ip]),
+        _ if is_virtual(ip.into()) => {
+            let service = table.services.iter().find(|service| service.address == ip);
+            service.map_or(Target::Closed, |service| service_target(service, port))
+        }
+        // On the host, 0.0.0.0 means loopback.
+        _ if ip.is_link_local() || matches!(ip.octets()[0], 0 | 224..) => Target::Closed,
+        _ => Target::Host(to),
+    }
+}
+
+fn service_target(service: &ServiceEntry, port: u16) -> Target {
+    let has_ready = service.instances.iter().any(|instance| instance.is_ready);
+    // The gateway accepts every connection, so it gets only those that it can serve or hold.
+    if let Some(&stable) = service.stable_ports.get(&port)
+        && (has_ready || service.is_updating)
+    {
+        return host_port(stable);
+    }
+    let best = service.instances.iter().filter(|instance| instance.is_ready == has_ready);
+    Target::Containers(best.filter_map(|instance| instance.address).collect())
+}
+
+fn host_port(port: u16) -> Target {
+    Target::Host(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resolution {
+    Address(Ipv4Addr),
+    /// The host's resolvers answer.
+    External,
+    NotFound,
+}
+
+/// Resolves a name in lower case, without a final dot.
+pub(crate) fn resolve(table: &NetworkTable, caller: &NetworkSpec, name: &str) -> Resolution {
+    if let Some(service) = find_service(table, name) {
+        // A program that listens on its service's name must get the address that callers dial.
+        let is_own = service.instances.iter().any(|it| it.address == Some(caller.address));
+        return Resolution::Address(if is_own { caller.address } else { service.address });
+    }
+    let best = |matches: &mut dyn Iterator<Item = &InstanceEntry>| {
+        Some(matches.max_by_key(|it| (it.address == Some(caller.address), it.is_ready))?.address)
+    };
+    if let Some((slot, service)) = name.split_once('.')
+        && let (Ok(slot), Some(service)) = (slot.parse::<u32>(), find_service(table, service))
+    {
+        return match best(&mut service.instances.iter().filter(|it| it.slot == slot)) {
+            Some(address) => Resolution::Address(address.unwrap_or(service.address)),
+            None => Resolution::NotFound,
+        };
+    }
+    let is_name = |other: &String| other.eq_ignore_ascii_case(name);
+    match best(&mut instances(table).filter(|it| it.hostname.iter().any(is_name))).flatten() {
+        Some(address) => Resolution::Address(address),
+        // Servers such as MySQL look up each client, and must not wait for the host's resolvers.
+        None if name.ends_with(".212.10.in-addr.arpa") => Resolution::NotFound,
+        None => Resolution::External,
+    }
+}
+
+fn find_service<'a>(table: &'a NetworkTable, name: &str) -> Option<&'a ServiceEntry> {
+    table.services.iter().find(|it| it.names.iter().any(|other| other.eq_ignore_ascii_case(name)))
+}
+
+fn instances(table: &NetworkTable) -> impl Iterator<Item = &InstanceEntry> {
+    table.services.iter().flat_map(|service| &service.instances)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn instance(n: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 212, 128, n)
+    }
+
+    /// Each instance is its address, or 0 for a process, and whether it is ready.
+    fn service(name: &str, n: u8, instances: &[(u8, bool)]) -> ServiceEntry {
+        let entries = instances.iter().zip(0..).map(|(&(n, is_ready), slot)| InstanceEntry {
+            slot,
+            address: (n > 0).then(|| instance(n)),
+            hostname: Some(format!("Host-{n}")),
+            is_ready,
+        });
+        ServiceEntry {
+            names: vec![name.into(), format!("{name}.Example.com")],
+            address: Ipv4Addr::new(10, 212, 0, n),
+            stable_ports: [(80, 20_000)].into(),
+            is_updating: name == "updating",
+            instances: entries.collect(),
+        }
+    }
+
+    fn fixture() -> (NetworkTable, NetworkSpec) {
+        let services = vec![
+            service("own", 2, &[(1, false)]),
+            service("db", 3, &[(2, true), (3, false), (4, true)]),
+            service("process", 4, &[(0, false)]),
+            service("updating", 5, &[]),
+        ];
+        let caller = NetworkSpec {
+            data_dir: "/data".into(),
+            app: "shop".into(),
+            address: instance(1),
+            hostname: "host-1".into(),
+            hosts: [].into(),
+        };
+        (NetworkTable { services, loopback_ports: [20_000].into() }, caller)
+    }
+
+    #[test]
+    fn chooses_targets() {
+        let (table, mut caller) = fixture();
+        let containers =
+            |all: &[u8]| Target::Containers(all.iter().map(|n| instance(*n)).collect());
+        for (to, expected) in [
+            ("10.212.0.3:5432", containers(&[2, 4])),
+            ("10.212.0.3:80", host_port(20_000)),
+            ("10.212.0.2:80", containers(&[1])),
+            ("10.212.0.4:80", containers(&[])),
+            ("10.212.0.5:80", host_port(20_000)),
+            ("10.212.128.3:80", containers(&[3])),
+            ("10.212.128.9:80", Target::Closed),
+            ("10.212.0.1:22", Target::Closed),
+            ("127.0.0.1:20000", Target::Forwarded),
+            ("127.0.0.2:20000", Target::Local),
+            ("127.0.0.1:22", Target::Local),
+            ("127.0.0.11:53", Target::Resolver),
+            ("0.0.0.0:22", Target::Closed),
+            ("169.254.1.1:80", Target::Closed),
+            ("224.0.0.1:80", Target::Closed),
+            ("192.0.2.1:443", Target::Host("192.0.2.1:443".parse().unwrap())),
+        ] {
+            assert_eq!(target(&table, &caller, to.parse().unwrap()), expected, "{to}");
+        }
+        caller.hosts.insert("machine".into(), "host".into());
+        assert_eq!(target(&table, &caller, SocketAddrV4::new(HOST_ADDRESS, 22)), host_port(22));
+    }
+
+    #[test]
+    fn resolves_names() {
+        let (table, caller) = fixture();
+        let address = |c, d| Resolution::Address(Ipv4Addr::new(10, 212, c, d));
+        for (name, expected) in [
+            ("db", address(0, 3)),
+            ("db.example.com", address(0, 3)),
+            ("own", address(128, 1)),
+            ("1.db", address(128, 3)),
+            ("0.process", address(0, 4)),
+            ("host-4", address(128, 4)),
+            ("7.db", Resolution::NotFound),
+            ("1.0.212.10.in-addr.arpa", Resolution::NotFound),
+            ("www.db", Resolution::External),
+            ("", Resolution::External),
+        ] {
+            assert_eq!(resolve(&table, &caller, name), expected, "{name}");
+        }
+    }
+}

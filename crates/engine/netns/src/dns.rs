@@ -1,0 +1,115 @@
+//! The container's DNS server. It answers for the app's names, and forwards other queries.
+
+mod host;
+mod message;
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+pub use self::host::resolv_conf;
+use self::message::{DnsQuery, NAME_ERROR, NO_ERROR, SERVER_FAILURE};
+use crate::decision::Resolution;
+
+/// The most UDP queries that wait for the host's resolvers. Further ones fail.
+pub(crate) const FORWARDED_MAX: usize = 256;
+/// Shared among the host's resolvers. Clients give up after five seconds.
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(4500);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const DATAGRAM_SIZE_MAX: usize = 4096;
+
+pub(crate) async fn serve_udp(socket: UdpSocket, resolve: impl Fn(&str) -> Resolution) {
+    let (socket, mut buffer) = (Rc::new(socket), vec![0; DATAGRAM_SIZE_MAX]);
+    loop {
+        let Ok((size, client)) = socket.recv_from(&mut buffer).await else { continue };
+        let Some(query) = DnsQuery::parse(&buffer[..size]) else { continue };
+        // Each forwarding task holds one reference.
+        let is_full = Rc::strong_count(&socket) > FORWARDED_MAX;
+        let response = answer(&query, resolve(&query.name))
+            .or_else(|| is_full.then(|| query.respond(SERVER_FAILURE, None)));
+        if let Some(response) = response {
+            let _ = socket.send_to(&response, client).await;
+            continue;
+        }
+        let (socket, message) = (socket.clone(), buffer[..size].to_vec());
+        spawn_local(async move {
+            let query = DnsQuery::parse(&message)?;
+            let response = forward(&query, async |server| ask_udp(server, &message).await).await;
+            socket.send_to(&response, client).await.ok()
+        });
+    }
+}
+
+pub(crate) async fn serve_tcp(
+    mut client: TcpStream,
+    resolve: impl Fn(&str) -> Resolution,
+) -> io::Result<()> {
+    loop {
+        let message = timeout(IDLE_TIMEOUT, read_frame(&mut client)).await??;
+        let query = DnsQuery::parse(&message).ok_or(io::ErrorKind::InvalidData)?;
+        let response = match answer(&query, resolve(&query.name)) {
+            Some(response) => response,
+            None => forward(&query, async |server| ask_tcp(server, &message).await).await,
+        };
+        write_frame(&mut client, &response).await?;
+    }
+}
+
+fn answer(query: &DnsQuery<'_>, resolution: Resolution) -> Option<Vec<u8>> {
+    match resolution {
+        Resolution::Address(address) => Some(query.respond(NO_ERROR, Some(address))),
+        Resolution::External => None,
+        Resolution::NotFound => Some(query.respond(NAME_ERROR, None)),
+    }
+}
+
+async fn forward(
+    query: &DnsQuery<'_>,
+    ask: impl AsyncFn(SocketAddr) -> io::Result<Vec<u8>>,
+) -> Vec<u8> {
+    let servers = host::servers();
+    for server in &servers {
+        if let Ok(Ok(response)) =
+            timeout(FORWARD_TIMEOUT / servers.len() as u32, ask(*server)).await
+            && query.is_answered_by(&response)
+        {
+            return response;
+        }
+    }
+    // systemd-resolved refuses names without a dot. The client should go on to its search domains.
+    query.respond(if query.name.contains('.') { SERVER_FAILURE } else { NAME_ERROR }, None)
+}
+
+async fn ask_udp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
+    let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
+    socket.connect(server).await?;
+    socket.send(message).await?;
+    // A closed port makes the socket report an error without becoming readable.
+    socket.ready(Interest::READABLE | Interest::ERROR).await?;
+    let mut response = Vec::with_capacity(DATAGRAM_SIZE_MAX);
+    socket.try_recv_buf(&mut response)?;
+    Ok(response)
+}
+
+async fn ask_tcp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(server).await?;
+    write_frame(&mut stream, message).await?;
+    read_frame(&mut stream).await
+}
+
+async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+async fn write_frame(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    let size = u16::try_from(message.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&size.to_be_bytes(), message].concat()).await
+}

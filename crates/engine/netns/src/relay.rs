@@ -1,0 +1,219 @@
+//! Makes a container's outgoing connections on its behalf.
+//!
+//! The kernel holds each SYN while the relay connects to the real target. On success the SYN is
+//! redirected to the relay's listener, and otherwise it is refused. A `connect` in the container
+//! therefore succeeds only if the target accepted it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
+
+use crate::decision::{self, Resolution, Target};
+use crate::namespace::RelaySockets;
+use crate::syn_queue::{Syn, SynQueue, Verdict};
+use crate::table::TableReader;
+use crate::{NetworkSpec, dial, dns, splice};
+
+/// The most connections that wait for their target. The kernel's queue holds 1,024 packets.
+const CONNECTING_MAX: usize = 1000;
+const CONNECTIONS_MAX: usize = 16_384;
+/// Two sockets, and a pipe for each direction.
+const DESCRIPTORS_PER_CONNECTION: usize = 6;
+const DESCRIPTORS_RESERVED: usize = dns::FORWARDED_MAX + 64;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A client that has not completed its handshake after this time has given up.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Relay {
+    spec: NetworkSpec,
+    table: RefCell<TableReader>,
+    queue: SynQueue,
+    /// The source and destination of each held SYN.
+    connecting: RefCell<BTreeSet<(SocketAddrV4, SocketAddrV4)>>,
+    /// Connections that wait for their client, by destination and serial number. The source is no
+    /// part of the key, because the redirection may change its port.
+    redirected: RefCell<BTreeMap<(SocketAddrV4, u64), oneshot::Sender<Client>>>,
+    /// Rotates each service's connections over its instances.
+    turns: RefCell<BTreeMap<Ipv4Addr, usize>>,
+    serial: Cell<u64>,
+    connections_left: Cell<usize>,
+    /// Has one more reference for each client whose data is not yet all passed on.
+    sending: Rc<()>,
+}
+
+struct Client {
+    stream: TcpStream,
+    sending: Rc<()>,
+}
+
+impl Relay {
+    /// Spawns the relay's tasks on the current `LocalSet`.
+    pub(crate) fn spawn(spec: NetworkSpec, sockets: RelaySockets) -> io::Result<Rc<Self>> {
+        let limit = usize::try_from(synod_sys::limit::raise_open_files()?).unwrap_or(usize::MAX);
+        let connections = limit.saturating_sub(DESCRIPTORS_RESERVED) / DESCRIPTORS_PER_CONNECTION;
+        let relay = Rc::new(Self {
+            table: TableReader::new(&spec.data_dir, &spec.app).into(),
+            spec,
+            queue: SynQueue::new(sockets.queue)?,
+            connecting: RefCell::default(),
+            redirected: RefCell::default(),
+            turns: RefCell::default(),
+            serial: Cell::new(0),
+            connections_left: Cell::new(connections.clamp(16, CONNECTIONS_MAX)),
+            sending: Rc::default(),
+        });
+        let (names, dns) = (relay.clone(), UdpSocket::from_std(sockets.dns)?);
+        spawn_local(dns::serve_udp(dns, move |name| names.resolve(name)));
+        spawn_local(relay.clone().accept(TcpListener::from_std(sockets.listener)?));
+        spawn_local(relay.clone().read_queue());
+        Ok(relay)
+    }
+
+    /// Passes on what the container sent before it exited.
+    pub(crate) async fn flush(&self) {
+        let flushed = async {
+            while Rc::strong_count(&self.sending) > 1 || !self.redirected.borrow().is_empty() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let _ = timeout(FLUSH_TIMEOUT, flushed).await;
+    }
+
+    fn resolve(&self, name: &str) -> Resolution {
+        decision::resolve(self.table.borrow_mut().current(), &self.spec, name)
+    }
+
+    async fn read_queue(self: Rc<Self>) {
+        loop {
+            let syn = self.queue.next().await;
+            if let Some(verdict) = self.on_syn(syn) {
+                self.queue.release(syn, verdict);
+            }
+        }
+    }
+
+    /// Returns `None` if a new task decides.
+    fn on_syn(self: &Rc<Self>, syn: Syn) -> Option<Verdict> {
+        let target =
+            decision::target(self.table.borrow_mut().current(), &self.spec, syn.destination);
+        let (mut connecting, flow) = (self.connecting.borrow_mut(), (syn.source, syn.destination));
+        if target == Target::Local {
+            return Some(Verdict::Pass);
+        }
+        if connecting.contains(&flow) {
+            // This is a retransmission.
+            return Some(Verdict::Discard);
+        }
+        if connecting.len() >= CONNECTING_MAX || self.connections_left.get() == 0 {
+            return Some(Verdict::Refuse);
+        }
+        connecting.insert(flow);
+        self.connections_left.update(|left| left - 1);
+        let relay = self.clone();
+        spawn_local(async move {
+            relay.serve(syn, target).await;
+            relay.connections_left.update(|left| left + 1);
+        });
+        None
+    }
+
+    async fn serve(&self, syn: Syn, target: Target) {
+        let result = timeout(CONNECT_TIMEOUT, self.connect(target, syn.destination)).await;
+        self.connecting.borrow_mut().remove(&(syn.source, syn.destination));
+        let upstream = match result.unwrap_or(Err(Verdict::Refuse)) {
+            Ok(upstream) => upstream,
+            Err(verdict) => return self.queue.release(syn, verdict),
+        };
+        let Some(Client { stream, sending }) = self.redirect(syn).await else { return };
+        match upstream {
+            Some(upstream) => splice::join(stream, upstream, sending).await,
+            None => drop(Box::pin(dns::serve_tcp(stream, |name| self.resolve(name))).await),
+        }
+    }
+
+    /// Returns `None` for the resolver, and a verdict if there is nothing to relay.
+    async fn connect(
+        &self,
+        target: Target,
+        to: SocketAddrV4,
+    ) -> Result<Option<TcpStream>, Verdict> {
+        let stream = match target {
+            Target::Closed => None,
+            Target::Containers(instances) => self.connect_any(instances, to).await,
+            Target::Forwarded if self.is_unused(to).await => TcpStream::connect(to).await.ok(),
+            Target::Forwarded | Target::Local => return Err(Verdict::Pass),
+            Target::Host(address) => TcpStream::connect(address).await.ok(),
+            Target::Resolver => return Ok(None),
+        };
+        stream.map(Some).ok_or(Verdict::Refuse)
+    }
+
+    async fn connect_any(
+        &self,
+        mut instances: Vec<Ipv4Addr>,
+        to: SocketAddrV4,
+    ) -> Option<TcpStream> {
+        if let count @ 2.. = instances.len() {
+            let mut turns = self.turns.borrow_mut();
+            // Callers start at different instances, since many make only one connection.
+            let turn = turns.entry(*to.ip()).or_insert(self.spec.address.octets()[3].into());
+            *turn = (*turn + 1) % count;
+            instances.rotate_left(*turn);
+        }
+        for instance in instances {
+            let target = SocketAddrV4::new(instance, to.port());
+            if let Ok(socket) = dial::socket_in(&self.spec.data_dir, instance).await
+                && let Ok(stream) = dial::connect_from(socket, self.spec.address, target).await
+            {
+                return Some(stream);
+            }
+        }
+        None
+    }
+
+    /// Returns whether the container has no listener at `address`.
+    async fn is_unused(&self, address: SocketAddrV4) -> bool {
+        let socket = dial::socket_in(&self.spec.data_dir, self.spec.address).await;
+        socket.and_then(|it| it.set_reuseaddr(true).and_then(|()| it.bind(address.into()))).is_ok()
+    }
+
+    /// Lets `syn` through to the listener, and waits for its connection.
+    async fn redirect(&self, syn: Syn) -> Option<Client> {
+        let key = (syn.destination, self.serial.replace(self.serial.get() + 1));
+        let (sender, receiver) = oneshot::channel();
+        self.redirected.borrow_mut().insert(key, sender);
+        self.queue.release(syn, Verdict::Redirect);
+        let client = timeout(HANDSHAKE_TIMEOUT, receiver).await;
+        self.redirected.borrow_mut().remove(&key);
+        client.ok()?.ok()
+    }
+
+    async fn accept(self: Rc<Self>, listener: TcpListener) {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => match self.take_redirected(&stream) {
+                    Some(task) => drop(task.send(Client { stream, sending: self.sending.clone() })),
+                    None => splice::reset(&stream),
+                },
+                Err(_) => sleep(Duration::from_millis(10)).await,
+            }
+        }
+    }
+
+    /// Takes the newest connection to the client's destination, so that abandoned ones expire.
+    fn take_redirected(&self, client: &TcpStream) -> Option<oneshot::Sender<Client>> {
+        let to = rustix::net::sockopt::ip_original_dst(client).ok()?;
+        let mut redirected = self.redirected.borrow_mut();
+        let key = *redirected.range((to, 0)..=(to, u64::MAX)).next_back()?.0;
+        redirected.remove(&key)
+    }
+}
