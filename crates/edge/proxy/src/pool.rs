@@ -377,7 +377,15 @@ pub(crate) async fn connect(address: SocketAddr, timeout: Duration) -> io::Resul
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Check before connecting, because many connects may be pending at once.
     descriptors::check_unreserved(&socket)?;
-    let socket = tokio::time::timeout(timeout, socket.connect(address)).await;
+    let connection = async move {
+        if !synod_netns::is_virtual(address.ip()) {
+            return socket.connect(address).await;
+        }
+        drop(socket);
+        // Boxed to keep the future small for other endpoints.
+        Box::pin(synod_netns::connect(address)).await
+    };
+    let socket = tokio::time::timeout(timeout, connection).await;
     let socket = socket.map_err(|_| {
         io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {timeout:?}"))
     })??;

@@ -1,20 +1,23 @@
 //! A pool of plain TCP connections.
 
 use std::error::Error;
+use std::io;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use synod_task::BoxFuture;
+use synod_task::BoxFuture;
+use tokio::net::TcpStream;
 
 use crate::ClientBody;
 
 /// Sends requests to `http://` URLs over reused connections. Clones share the connections.
 #[derive(Clone)]
-pub struct ConnectionPool(Client<HttpConnector, ClientBody>);
+pub struct ConnectionPool(Client<AddressConnector, ClientBody>);
 
 /// A request got no response. `reason` is the message of the root cause.
 #[derive(Debug, thiserror::Error)]
@@ -31,12 +34,10 @@ impl ConnectionPool {
     /// Creates a pool that closes a connection after `idle_timeout` without a request.
     #[must_use]
     pub fn new(idle_timeout: Duration) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(idle_timeout)
-            .build(connector);
+            .build(AddressConnector);
         Self(client)
     }
 
@@ -59,4 +60,27 @@ fn classify(error: &legacy::Error) -> SendError {
     }
     let reason = cause.to_string();
     if error.is_connect() { SendError::NotSent { reason } } else { SendError::MaybeSent { reason } }
+}
+
+/// Connects to the IP address and port of a URI, which may be a container's.
+#[derive(Clone, Debug)]
+struct AddressConnector;
+
+impl tower_service::Service<http::Uri> for AddressConnector {
+    type Response = TokioIo<TcpStream>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: http::Uri) -> Self::Future {
+        Box::pin(async move {
+            let address = uri.authority().and_then(|authority| authority.as_str().parse().ok());
+            let stream = synod_netns::connect(address.ok_or(io::ErrorKind::InvalidInput)?).await?;
+            stream.set_nodelay(true)?;
+            Ok(TokioIo::new(stream))
+        })
+    }
 }

@@ -44,6 +44,8 @@ pub(crate) async fn list(
     let registrations = api.registry().list(&filter).await?.registrations;
     let active =
         registrations.iter().filter(|instance| instance.health != InstanceHealth::Draining);
+    // Prometheus cannot connect to the virtual address of a container.
+    let active = active.filter(|instance| !synod_netns::is_virtual(instance.address));
     let probes: Vec<_> = active.flat_map(http_endpoints).map(probe).collect();
     Ok(Json(join_all(probes).await.into_iter().flatten().collect()))
 }

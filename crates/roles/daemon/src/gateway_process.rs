@@ -26,6 +26,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Runs the gateway until a signal or the daemon stops it. The daemon connects to the socket `control`.
 pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
+    synod_netns::set_data_dir(data_dir.path());
     GatewayProcess::prepare(control)?.serve(&ProcessRestarter(data_dir.clone()), pending())
 }
 

@@ -72,6 +72,7 @@ fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
     }
     data_dir.reject_other_consensus(false)?;
     data_dir.create()?;
+    synod_netns::set_data_dir(data_dir.path());
     let _lock = start_failure::lock(data_dir)?;
     if options.successor && !restart_file::exists(data_dir) {
         return Ok(());

@@ -131,6 +131,9 @@ impl StoreMirror {
     /// Returns whether this node can reach the instance's address. Another machine's loopback
     /// address would reach an unrelated local process.
     pub(super) fn can_reach(&self, instance: &Registration) -> bool {
+        if synod_netns::is_virtual(instance.address) {
+            return instance.node == self.node;
+        }
         let network = |node: &str| self.nodes.get(node)?.attributes.get(Node::NETWORK);
         instance.node == self.node
             || !instance.address.is_loopback()

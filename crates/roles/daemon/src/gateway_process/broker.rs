@@ -1,7 +1,7 @@
 //! The unconfined child of a confined gateway process.
 //!
-//! It restarts a dead daemon, resolves host names, and connects to the gateway's store socket. It
-//! does not trust its parent, and exits with it.
+//! It restarts a dead daemon, resolves host names, connects to the gateway's store socket, and
+//! gets sockets of containers. It does not trust its parent, and exits with it.
 
 use std::net::ToSocketAddrs;
 use std::os::fd::OwnedFd;
@@ -62,6 +62,9 @@ fn handle(data_dir: &DataDir, verb: &str, argument: &str) -> io::Result<BrokerRe
             // The path is ignored: the next daemon may spell it differently, and no other socket is
             // allowed.
             reply.descriptor = Some(connect(&store_socket(data_dir))?.into());
+        }
+        synod_netns::BROKER_VERB => {
+            reply.descriptor = synod_netns::socket_for_broker(data_dir.path(), argument)?;
         }
         IS_NEEDED => reply.text = restarter.is_needed().to_string(),
         LIVENESS => reply.text = serde_json::to_string(&restarter.liveness())?,
