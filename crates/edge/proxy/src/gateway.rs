@@ -14,6 +14,7 @@ mod compile;
 mod mirror;
 mod ports;
 mod public_ports;
+mod published_ports;
 mod revision_publisher;
 mod routes;
 
@@ -37,6 +38,7 @@ use tokio::time::{Instant, sleep_until};
 use self::compile::compile;
 use self::mirror::StoreMirror;
 use self::public_ports::PublicPorts;
+use self::published_ports::PublishedPorts;
 use self::revision_publisher::RevisionPublisher;
 pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
@@ -45,7 +47,7 @@ use crate::{
 };
 
 const SYNC_TASK: TaskKind = TaskKind::long_running("gateway");
-/// The interval between attempts to bind the port of a TCP route.
+/// The interval between attempts to bind a published port or that of a TCP route.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Listening sockets taken over from a previous gateway, by name.
@@ -153,6 +155,7 @@ impl Gateway {
             proxy: proxy.clone(),
             inherited,
             public_ports,
+            published_ports: PublishedPorts::default(),
             bound_addresses: BTreeMap::new(),
             revisions: RevisionPublisher::new(Arc::clone(&routed), Arc::clone(&applied)),
             rejected: Arc::clone(&rejected),
@@ -270,6 +273,7 @@ struct GatewaySync {
     /// The previous gateway's listeners that are not in use yet.
     inherited: InheritedListeners,
     public_ports: PublicPorts,
+    published_ports: PublishedPorts,
     bound_addresses: BTreeMap<AddressKey, SocketAddr>,
     revisions: RevisionPublisher,
     rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
@@ -283,12 +287,13 @@ impl GatewaySync {
     async fn run(mut self, mut watcher: RangeWatcher) {
         let mut retry_at = Instant::now() + BIND_RETRY_INTERVAL;
         loop {
+            let has_unbound = self.public_ports.has_unbound() || self.published_ports.has_unbound();
             let update = tokio::select! {
                 biased;
                 () = self.revisions.publish_next() => continue,
                 update = watcher.next() => Some(update),
                 () = self.credentials_changed.notified() => None,
-                () = sleep_until(retry_at), if self.public_ports.has_unbound() => {
+                () = sleep_until(retry_at), if has_unbound => {
                     retry_at = Instant::now() + BIND_RETRY_INTERVAL;
                     None
                 }
@@ -306,6 +311,7 @@ impl GatewaySync {
         let compiled = compile(&self.mirror);
         let mut rejected = compiled.rejected;
         self.public_ports.set_routes(&self.proxy, &compiled.config);
+        self.published_ports.set(&self.proxy, compiled.published);
         self.revisions.add_withdrawal(self.proxy.apply(compiled.config));
         if self.is_retired.load(Ordering::Relaxed) {
             // The successor manages the addresses now.
@@ -317,6 +323,7 @@ impl GatewaySync {
             rejected.push(RejectedObject { object: format!("route {route}"), reason });
         }
         rejected.extend(self.public_ports.sync(&self.proxy, &mut self.inherited));
+        rejected.extend(self.published_ports.sync(&self.proxy, &mut self.inherited));
         self.close_stale_listeners(&compiled.addresses).await?;
         for key in &compiled.addresses {
             if let Err(reason) = self.ensure_bound(key).await? {

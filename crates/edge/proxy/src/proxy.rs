@@ -237,7 +237,7 @@ impl Proxy {
         let context = ListenerContext {
             proxy: self.state.clone(),
             listener: config_name(name).into(),
-            public: PublicListener::parse(name),
+            public: PublicListener::from_name(name, address),
             counters: counters.clone(),
             tasks: tasks.clone(),
             accept_tasks: accept_tasks.clone(),

@@ -8,6 +8,13 @@ use std::{fmt, io};
 use synod_routing::PUBLIC_LISTENER;
 
 const PROXY_PROTOCOL: &str = "?proxy-protocol";
+const PUBLISHED: &str = "publish:";
+
+/// Returns the name of a published port's listener. It includes the app, so that an app cannot take
+/// over another's open port.
+pub(crate) fn published_name(app: &str, address: SocketAddr) -> String {
+    format!("{PUBLISHED}{app}@{address}")
+}
 
 /// A public listener. Its URL is also the name under which processes pass its socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +46,14 @@ impl PublicListener {
             _ => return None,
         };
         Some(Self { scheme, address: address.parse().ok()?, has_proxy_protocol: bare.is_some() })
+    }
+
+    /// Returns the listener called `name` if other machines can reach it, so that limits apply.
+    pub(crate) fn from_name(name: &str, address: SocketAddr) -> Option<Self> {
+        if name.starts_with(PUBLISHED) && !address.ip().is_loopback() {
+            return Some(Self { scheme: ListenerScheme::Tcp, address, has_proxy_protocol: false });
+        }
+        Self::parse(name)
     }
 
     /// # Errors

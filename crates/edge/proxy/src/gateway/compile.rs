@@ -17,12 +17,16 @@ use synod_spec::{App, Port, Protocol as PortProtocol, ROUTE_TIMEOUT, Service};
 use self::routes::MatchKey;
 use super::RejectedObject;
 use super::mirror::StoreMirror;
+use super::published_ports::PublishedPort;
+use crate::public_listener::published_name;
 
 /// A routing configuration, and the objects that were left out of it.
 pub(super) struct CompiledConfig {
     pub(super) config: RoutingConfig,
     /// The keys that need a stable listener. Each listener is named after its key.
     pub(super) addresses: BTreeSet<AddressKey>,
+    /// By listener name.
+    pub(super) published: BTreeMap<String, PublishedPort>,
     pub(super) rejected: Vec<RejectedObject>,
 }
 
@@ -50,6 +54,7 @@ struct ConfigCompiler<'a> {
     /// The object that has claimed each match, and its position in `routes`.
     owners: BTreeMap<MatchKey, (String, usize)>,
     tcp_routes: BTreeMap<String, TcpRoute>,
+    published: BTreeMap<String, PublishedPort>,
     rejected: Vec<RejectedObject>,
 }
 
@@ -63,6 +68,7 @@ impl<'a> ConfigCompiler<'a> {
             addresses: BTreeSet::new(),
             routes: Vec::new(),
             tcp_routes: BTreeMap::new(),
+            published: BTreeMap::new(),
             owners: BTreeMap::new(),
             rejected: mirror.unreadable().collect(),
         }
@@ -76,6 +82,7 @@ impl<'a> ConfigCompiler<'a> {
                 self.clusters.push(cluster);
                 self.cluster_ids.insert((&app.name, &service.name, &port.name), id);
                 self.add_port_listener(app, service, &port.name, port);
+                self.publish(app, port, id);
             }
             self.alias_removed_ports(app, service);
             if let Some(port) = web_port(service) {
@@ -115,6 +122,15 @@ impl<'a> ConfigCompiler<'a> {
         self.add_listener(AddressKey::service(&app.name, &service.name, name), listener);
     }
 
+    fn publish(&mut self, app: &App, port: &Port, cluster: ClusterIndex) {
+        for &address in &port.publish {
+            let name = published_name(&app.name, address);
+            let service = self.clusters[cluster.0].service.clone();
+            self.listeners.insert(name.clone(), ListenerConfig::Tcp(cluster));
+            self.published.insert(name, PublishedPort { address, service });
+        }
+    }
+
     fn add_listener(&mut self, key: AddressKey, listener: ListenerConfig) {
         self.listeners.insert(key.to_string(), listener);
         self.addresses.insert(key);
@@ -132,7 +148,12 @@ impl<'a> ConfigCompiler<'a> {
         let config = RoutingConfig::new(revision, self.listeners, self.clusters)
             .expect("targets come from the clusters compiled with them")
             .with_tcp_routes(self.tcp_routes);
-        CompiledConfig { config, addresses: self.addresses, rejected: self.rejected }
+        CompiledConfig {
+            config,
+            addresses: self.addresses,
+            published: self.published,
+            rejected: self.rejected,
+        }
     }
 }
 
