@@ -1,6 +1,7 @@
 //! `synod up`.
 
 mod plan;
+mod published_ports;
 mod reload;
 mod stale_restarts;
 mod submit;
@@ -155,7 +156,10 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         let hint = "run `synod why` for the cause. Running instances keep running. Fix the failure or \
              revert the change, then run `synod up` again; `synod down` stops the app";
         return match watcher.wait_until_settled(&mut interrupts, args.wait, hint).await? {
-            WaitOutcome::Settled => Ok(Exit::Success),
+            WaitOutcome::Settled => {
+                session.with_retry(async || published_ports::check(&client, &app).await).await?;
+                Ok(Exit::Success)
+            }
             WaitOutcome::Interrupted => {
                 session.terminal.info(hint);
                 Ok(Exit::Interrupted)
@@ -275,6 +279,7 @@ async fn apply(
         builds::build_all(selected, &build_lock, data_dir, policy, terminal, interrupts).await?;
     let source_scan = sources::find(selected, data_dir);
     source_scan.warnings.iter().for_each(|warning| terminal.info(&format!("warning: {warning}")));
+    published_ports::move_gateway(session, &request.apply.app).await?;
     let client = launch::ensure(data_dir, terminal).await?;
     (request.apply.builds, request.apply.sources) =
         (build_output.programs.clone(), source_scan.sources.clone());

@@ -68,6 +68,29 @@ impl PortChoice {
         choices.find(is_free).unwrap_or(Self { port: 0, is_fallback: true })
     }
 
+    /// Returns the port among `published` that the gateway has or would choose by itself. If the
+    /// default port is published, a fallback port becomes permanent.
+    pub(crate) fn conflict(
+        data_dir: &DataDir,
+        requested: Option<u16>,
+        published: &[u16],
+    ) -> Option<u16> {
+        let choice = match requested {
+            None => Self::load(data_dir).unwrap_or(Self::fixed(DEFAULT_PORT)),
+            Some(0) => Self::load(data_dir)?,
+            Some(_) => return None,
+        };
+        if choice.is_fallback && published.contains(&DEFAULT_PORT) {
+            Self::fixed(choice.port).save(data_dir, choice.port);
+        }
+        published.contains(&choice.port).then_some(choice.port)
+    }
+
+    /// Makes the next daemon take any free port, and keep it.
+    pub(crate) fn choose_free_next(data_dir: &DataDir) {
+        Self::fixed(0).save(data_dir, 0);
+    }
+
     fn fixed(port: u16) -> Self {
         Self { port, is_fallback: false }
     }

@@ -1,5 +1,6 @@
 //! Finds the running daemon, or starts one in the background.
 
+mod move_gateway;
 pub mod restart_file;
 mod unresponsive;
 
@@ -23,6 +24,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use crate::settings;
+pub use move_gateway::move_gateway;
 use unresponsive::DaemonWait;
 
 /// The wait for an unresponsive daemon, for commands that need it.

@@ -61,6 +61,12 @@ pub fn remove(data_dir: &DataDir) -> Result<()> {
     }
 }
 
+/// Returns the environment of a background daemon.
+pub(super) fn environment(data_dir: &DataDir) -> Result<Option<BTreeMap<String, String>>> {
+    let Some(content) = DataDir::read_trusted(&data_dir.restart_file())? else { return Ok(None) };
+    Ok(Some(serde_json::from_str::<RestartFile>(&content)?.environment))
+}
+
 pub(crate) fn exists(data_dir: &DataDir) -> bool {
     data_dir.restart_file().exists()
 }
