@@ -10,12 +10,11 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use synod_task::BoxFuture;
-use synod_task::BoxFuture;
 use tokio::net::TcpStream;
 
 use crate::ClientBody;
 
-/// Sends requests to `http://` URLs over reused connections. Clones share the connections.
+/// Sends requests to `http://IP:PORT` over reused connections. Clones share the connections.
 #[derive(Clone)]
 pub struct ConnectionPool(Client<AddressConnector, ClientBody>);
 
