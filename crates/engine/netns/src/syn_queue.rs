@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddrV4;
 use std::os::fd::OwnedFd;
 
-use rustix::net::{RecvFlags, netlink::NETFILTER, recv, sockopt};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use rustix::net::netlink::NETFILTER;
+use rustix::net::sockopt;
+use tokio::net::UdpSocket;
 
 use crate::netlink::{self, NetlinkMessage, find_attribute};
 
@@ -42,7 +42,8 @@ pub(crate) struct Syn {
     pub(crate) destination: SocketAddrV4,
 }
 
-pub(crate) struct SynQueue(AsyncFd<OwnedFd>);
+/// Wraps a netlink socket, which receives like any other datagram socket.
+pub(crate) struct SynQueue(UdpSocket);
 
 impl SynQueue {
     /// Returns a socket for the queue of this thread's namespace.
@@ -57,15 +58,14 @@ impl SynQueue {
     }
 
     pub(crate) fn new(socket: OwnedFd) -> io::Result<Self> {
-        AsyncFd::with_interest(socket, Interest::READABLE).map(Self)
+        UdpSocket::from_std(socket.into()).map(Self)
     }
 
     pub(crate) async fn next(&self) -> Syn {
         let mut buffer = [0; 512];
         loop {
-            let receive = |socket: &OwnedFd| Ok(recv(socket, &mut buffer, RecvFlags::empty())?.0);
             // An error reports that the kernel dropped SYNs, which their senders retransmit.
-            if let Ok(size) = self.0.async_io(Interest::READABLE, receive).await
+            if let Ok(size) = self.0.recv(&mut buffer).await
                 && let Some(syn) = parse(&buffer[..size])
             {
                 return syn;
