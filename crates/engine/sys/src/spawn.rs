@@ -153,6 +153,37 @@ pub fn report_pid(command: &mut Command, watchdog: OwnedFd) -> &mut Command {
     unsafe { command.pre_exec(prepare) }
 }
 
+/// Gives the child `descriptor` as number 3, and no higher one. It gets default signal actions.
+pub fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) -> &mut Command {
+    let prepare = move || {
+        reset_signals();
+        close_on_exec();
+        // SAFETY: takes only integers. The child never uses the descriptor that this replaces.
+        if unsafe { libc::dup2(descriptor.as_raw_fd(), 3) } < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        keep_on_exec(3);
+        Ok(())
+    };
+    // SAFETY: as in `SpawnOptions::start`.
+    unsafe { command.pre_exec(prepare) }
+}
+
+/// Makes the child join `cgroup`, as [`SpawnOptions::cgroup`] does.
+///
+/// # Errors
+/// Fails if the group is gone or not writable.
+pub fn start_in_cgroup(command: &mut Command, cgroup: &Cgroup) -> io::Result<()> {
+    let (procs, limits) = (cgroup.open_procs()?, cgroup.open_limit_procs()?);
+    let prepare = move || {
+        join_cgroup(procs.as_raw_fd());
+        Ok(limits.iter().try_for_each(|procs| rustix::io::write(procs, b"0").map(drop))?)
+    };
+    // SAFETY: as in `SpawnOptions::start`.
+    unsafe { command.pre_exec(prepare) };
+    Ok(())
+}
+
 /// Makes this process the leader of a new session without a terminal.
 ///
 /// # Errors
