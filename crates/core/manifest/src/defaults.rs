@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use synod_spec::{
-    Breaker, Cors, Health, Kind, Probe, ProbeAction, ProbeRole, Restart, Retry, Stop,
+    Breaker, Cors, Health, Kind, Probe, ProbeAction, ProbeRole, Restart, RestartWhen, Retry, Stop,
 };
 
 use crate::outline::OutlineService;
@@ -105,6 +105,7 @@ pub(crate) fn restart(kind: Kind) -> Restart {
         reset: seconds(60),
         ok_exit,
         tries: None,
+        when: RestartWhen::Always,
     }
 }
 

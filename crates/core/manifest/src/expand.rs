@@ -299,6 +299,7 @@ fn format_probe(role: ProbeRole, probe: Option<&Probe>) -> String {
     let Some(probe) = probe else { return "\"none\"".to_owned() };
     let check = match &probe.action {
         ProbeAction::Exec { command } => format!("exec:{command}"),
+        ProbeAction::ExecArgs { .. } => String::new(),
         ProbeAction::Grpc { port, service } if service.is_empty() => format!("grpc:{port}"),
         ProbeAction::Grpc { port, service } => format!("grpc:{port}/{service}"),
         ProbeAction::Http { port, path } => format!("http:{port}{path}"),

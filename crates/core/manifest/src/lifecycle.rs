@@ -76,7 +76,14 @@ pub(crate) fn read_restart(
         None => Some(default.tries),
     };
     let (backoff_min, backoff_max) = backoff?;
-    Some(Restart { backoff_min, backoff_max, reset: reset?, ok_exit: ok_exit?, tries: tries? })
+    Some(Restart {
+        backoff_min,
+        backoff_max,
+        reset: reset?,
+        ok_exit: ok_exit?,
+        tries: tries?,
+        when: synod_spec::RestartWhen::Always,
+    })
 }
 
 fn read_tries(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Option<u32> {

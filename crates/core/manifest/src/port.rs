@@ -25,7 +25,7 @@ pub(crate) fn read_ports<'a>(
     for entry in open_map(reader, node).unwrap_or_default() {
         check_name(reader, entry, "port");
         let (number, protocol) = read_port(reader, &entry.node);
-        let port = Port { name: entry.key.clone(), number, protocol };
+        let port = Port { name: entry.key.clone(), number, protocol, publish: Vec::new() };
         ports.push(OutlinePort { port, node: &entry.node });
     }
     ports

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use synod_shell::{SplitWordsError, is_assignment, split_words};
-use synod_spec::{Kind, Port, Protocol, Reload, Service, Template, TemplateSegment, resolve_path};
+use synod_spec::{
+    Kind, Port, Protocol, Reload, Resources, Service, Template, TemplateSegment, resolve_path,
+};
 use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::data::read_data;
@@ -160,6 +162,9 @@ pub(crate) fn read_service<'a>(
         restart: restart?,
         stop: stop?,
         update_order: None,
+        container: None,
+        artifact: None,
+        resources: Resources::default(),
         resilience,
     };
     if let Some(node) = section.get("update") {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_base::Backoff;
-use synod_spec::Restart;
+use synod_spec::{Restart, RestartWhen};
 
 use crate::{Desired, Exit, ExitCause, Instance, ObservedInstance};
 
@@ -75,7 +75,10 @@ pub(crate) fn next_restart_state(
     // Our agent always records the exit. If it is missing, assume a failure.
     let failed = exit.as_ref().is_none_or(|exit| exit.failure);
     let failures = prior_failures + u32::from(failed);
-    if failed && restart.tries.is_some_and(|tries| failures >= tries) {
+    let tries = if restart.when == RestartWhen::Never { Some(1) } else { restart.tries };
+    // A lost service is always started again.
+    let is_lost_service = is_lost && restart.when != RestartWhen::Always;
+    if failed && !is_lost_service && tries.is_some_and(|tries| failures >= tries) {
         return RestartState { failures, not_before_ms: NEVER_MS, previous_exit: exit };
     }
     let wait = if failed { backoff(restart, failures) } else { restart.backoff_min };
@@ -123,7 +126,14 @@ mod tests {
     fn backoff_doubles_up_to_max() {
         let [backoff_min, backoff_max] = [1, 60].map(Duration::from_secs);
         let reset = backoff_max;
-        let restart = Restart { backoff_min, backoff_max, reset, ok_exit: vec![0], tries: None };
+        let restart = Restart {
+            backoff_min,
+            backoff_max,
+            reset,
+            ok_exit: vec![0],
+            tries: None,
+            when: RestartWhen::Always,
+        };
         let waits = [1, 2, 3, 6, 7, 8, 99].map(|failures| backoff(&restart, failures).as_secs());
         assert_eq!(waits, [1, 2, 4, 32, 60, 60, 60]);
         let is_backing_off = |not_before_ms| is_backing_off(&restart, not_before_ms, 5_000);

@@ -92,6 +92,10 @@ pub struct InstanceStatus {
     pub reload_error: Option<String>,
     /// The versions that `reload_error` is about.
     pub failed_bindings: Bindings,
+    /// Whether `ports` are in the instance's own network namespace instead of the host's.
+    pub has_private_ports: bool,
+    /// One-line messages that name the limits that are not enforced, the reason and the remedy.
+    pub unenforced_limits: Vec<String>,
     pub exit: Option<Exit>,
 }
 

@@ -16,7 +16,7 @@ pub enum VersionRequirement {
 /// Returns a one-line reason why `need` is not met, or `None` if it is. `summary` is the status of
 /// the dependency, if that exists.
 ///
-/// A finished task meets every condition.
+/// A finished task or service meets every condition.
 #[must_use]
 pub fn unmet_reason(
     need: &Need,
@@ -35,9 +35,10 @@ pub fn unmet_reason(
         NeedCondition::Ready => {
             (done || should_run && ready >= desired, format!("ready ({ready} of {desired})"))
         }
-        NeedCondition::Started => {
-            (done || should_run && running >= desired, format!("started ({running} of {desired})"))
-        }
+        NeedCondition::Started => (
+            done || should_run && running.max(ready) >= desired,
+            format!("started ({running} of {desired})"),
+        ),
     };
     if is_met && *state == ServiceState::Updating && requirement == VersionRequirement::Current {
         return Some(format!("{name} is being updated"));

@@ -1,5 +1,7 @@
 //! Predicates over an instance's desired and observed state.
 
+use synod_spec::Kind;
+
 use crate::{Desired, ExitCause, Instance, InstanceStatus, Job, Phase};
 
 /// An instance with its status, if its agent has reported one.
@@ -64,6 +66,15 @@ impl ObservedInstance<'_> {
         self.instance.desired == Desired::Run
             && self.is_exited()
             && exit.is_some_and(|exit| !exit.failure)
+    }
+
+    /// Returns whether the instance has completed the job, so that its slot needs no other.
+    #[must_use]
+    pub fn has_finished(&self, job: &Job) -> bool {
+        // A server also exits successfully when its machine shuts down.
+        let exit = self.status.and_then(|status| status.exit.as_ref());
+        let is_lost = job.spec.kind == Kind::Service && exit.is_some_and(|exit| exit.unobserved);
+        job.spec.can_finish() && self.is_current(job) && self.is_done() && !is_lost
     }
 
     /// Returns the cause of the exit if the instance failed.

@@ -23,7 +23,7 @@ impl PortHolder {
         job: &Job,
         instances: impl Iterator<Item = (ObservedInstance<'a>, Option<&'a Job>)>,
     ) -> Vec<Self> {
-        let fixed_ports: Vec<u16> = job.spec.ports.iter().filter_map(|port| port.number).collect();
+        let fixed_ports: Vec<u16> = job.spec.fixed_host_ports().collect();
         if fixed_ports.is_empty() {
             return Vec::new();
         }
@@ -31,7 +31,7 @@ impl PortHolder {
             instance.service != job.spec.name && is_outdated(instance, *other_job)
         });
         let holders = others.flat_map(|(ObservedInstance { instance, status }, _)| {
-            let status = status.filter(|status| status.exit.is_none());
+            let status = status.filter(|status| status.exit.is_none() && !status.has_private_ports);
             let numbers = status.into_iter().flat_map(|status| status.ports.values().copied());
             numbers.map(|number| Self { number, service: instance.service.clone() })
         });

@@ -1,6 +1,6 @@
 //! Computes a service's status, for display and for dependency checks.
 
-use synod_spec::Kind;
+use synod_spec::{Kind, RestartWhen};
 
 use crate::backoff::{NEVER_MS, backoff, format_delay, given_up_message};
 use crate::{Desired, Instance, Job, JobState, ObservedInstance, Phase};
@@ -16,7 +16,7 @@ pub struct JobSummary {
     pub desired: u32,
     /// The number of slots with a running instance.
     pub running: u32,
-    /// The number of slots with a ready instance or a finished task.
+    /// The number of slots with a ready or finished instance.
     pub ready: u32,
     /// A one-line reason why the service is not ready or done.
     pub reason: Option<String>,
@@ -27,7 +27,7 @@ pub struct JobSummary {
 pub enum ServiceState {
     /// Some instances are ready, and some fail.
     Degraded,
-    /// The task finished successfully.
+    /// The task or service finished successfully.
     Done,
     /// No instance is ready, and some have failed. They are retried.
     Failed,
@@ -101,7 +101,7 @@ pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
     let outdated = instances.iter().any(|i| !i.is_current(job) && i.may_serve());
     summary.state =
         match slots.iter().map(|slot| slot.progress).min().expect("at least one slot is desired") {
-            SlotProgress::Ready if job.spec.kind == Kind::Task => ServiceState::Done,
+            SlotProgress::Ready if slots.iter().all(|slot| slot.has_finished) => ServiceState::Done,
             SlotProgress::Ready if slots.iter().all(|slot| slot.current_is_ready) && !outdated => {
                 ServiceState::Ready
             }
@@ -150,6 +150,7 @@ enum SlotProgress {
 struct SlotSummary {
     progress: SlotProgress,
     running: bool,
+    has_finished: bool,
     /// Whether an instance of the current version is ready.
     current_is_ready: bool,
     reason: Option<String>,
@@ -160,17 +161,23 @@ impl SlotSummary {
         let in_slot = || instances.iter().filter(|observed| observed.instance.slot == slot);
         let current = || in_slot().filter(|observed| observed.is_current(job));
         let running = in_slot().any(ObservedInstance::is_running);
-        let is_ready = |observed: &ObservedInstance<'_>| match job.spec.kind {
-            Kind::Service => observed.is_ready(),
-            Kind::Task => observed.is_current(job) && observed.is_done(),
+        let is_ready = |observed: &ObservedInstance<'_>| {
+            observed.has_finished(job) || job.spec.kind == Kind::Service && observed.is_ready()
         };
+        let has_finished = in_slot().any(|observed| observed.has_finished(job));
         let newest = current().max_by_key(|observed| observed.instance.serial());
         let (progress, reason) = match newest {
             Some(newest) => progress(job, *newest),
             None => (SlotProgress::Held, None),
         };
         let slot_progress = if in_slot().any(is_ready) { SlotProgress::Ready } else { progress };
-        Self { progress: slot_progress, running, current_is_ready: current().any(is_ready), reason }
+        Self {
+            progress: slot_progress,
+            running,
+            has_finished,
+            current_is_ready: current().any(is_ready),
+            reason,
+        }
     }
 }
 
@@ -208,6 +215,9 @@ fn progress(job: &Job, newest: ObservedInstance<'_>) -> (SlotProgress, Option<St
 /// Describes the slot's last failure and its retry delay. The text does not change over time.
 pub(crate) fn retry_message(job: &Job, held: &Instance) -> Option<String> {
     let exit = held.previous_exit.as_ref().filter(|exit| exit.failure && held.not_before_ms > 0)?;
+    if held.not_before_ms == NEVER_MS && job.spec.restart.when == RestartWhen::Never {
+        return Some(format!("{}, and is not restarted", exit.cause));
+    }
     if held.not_before_ms == NEVER_MS {
         return Some(format!("{}, {}", exit.cause, given_up_message(held.failures)));
     }

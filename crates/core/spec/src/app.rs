@@ -141,7 +141,7 @@ pub struct Need {
 /// The state that a dependency must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NeedCondition {
-    /// The task succeeded.
+    /// The task, or a service that can finish, succeeded.
     Done,
     /// All desired instances are ready.
     Ready,
@@ -209,10 +209,9 @@ pub struct Restart {
     pub backoff_max: Duration,
     /// The uptime after which the backoff resets.
     pub reset: Duration,
-    /// Exit codes that mean success. A service that exits with one is restarted, but no failure is
-    /// counted.
+    /// Exit codes that mean success. No failure is counted for them.
     pub ok_exit: Vec<i32>,
-    /// The maximum number of consecutive failed attempts of a task; `None` for no limit.
+    /// The maximum number of consecutive failed attempts; `None` for no limit.
     pub tries: Option<u32>,
     pub when: RestartWhen,
 }

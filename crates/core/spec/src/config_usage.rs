@@ -87,8 +87,10 @@ impl Service {
         in_variables.chain(in_files).collect()
     }
 
-    /// Returns the segments of all templates in `run` and `env`.
+    /// Returns the segments of all templates in `entrypoint`, `run` and `env`.
     pub fn segments(&self) -> impl Iterator<Item = &TemplateSegment> {
-        self.run.iter().chain(self.env.values()).flat_map(|template| &template.segments)
+        let entrypoint =
+            self.container.iter().flat_map(|container| &container.entrypoint).flatten();
+        entrypoint.chain(&self.run).chain(self.env.values()).flat_map(|template| &template.segments)
     }
 }

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use synod_shell::{SimpleCommand, unwrap_commands};
 
-use crate::{Kind, Protocol, Service, Template, TemplateSegment, UpdateOrder};
+use crate::{
+    Kind, MountSource, Protocol, RestartWhen, Service, Template, TemplateSegment, UpdateOrder,
+};
 
 impl Service {
     /// Returns the data directories of all instances.
@@ -41,18 +43,31 @@ impl Service {
     #[must_use]
     pub fn stops_first(&self) -> bool {
         let order = self.update_order.unwrap_or_else(|| self.default_update_order());
-        order == UpdateOrder::StopFirst
+        // The volumes that an image declares are added after the manifest's order is validated.
+        order == UpdateOrder::StopFirst || self.owns_volume()
+    }
+
+    /// Returns whether a successful exit leaves the service done, instead of restarting it.
+    #[must_use]
+    pub fn can_finish(&self) -> bool {
+        self.kind == Kind::Task || self.restart.when != RestartWhen::Always
     }
 
     /// Returns the update order to use if the manifest sets none.
     #[must_use]
     pub fn default_update_order(&self) -> UpdateOrder {
-        let is_balanced = self.ports.iter().all(|port| {
-            port.number.is_none() && matches!(port.protocol, Protocol::Grpc | Protocol::Http)
-        });
+        let is_balanced = self.fixed_host_ports().next().is_none()
+            && self
+                .ports
+                .iter()
+                .all(|port| matches!(port.protocol, Protocol::Grpc | Protocol::Http));
+        // A sole instance may not expect a second writer of its kind, even on a shared volume.
+        let is_sole_writer = self.instances <= 1
+            && self.writable_mounts().any(|source| matches!(source, MountSource::Volume { .. }));
+        let has_state = self.data.is_some() || self.owns_volume() || is_sole_writer;
         let only_serves_requests =
             self.kind == Kind::Service && !self.ports.is_empty() && is_balanced;
-        if only_serves_requests && self.data.is_none() {
+        if only_serves_requests && !has_state {
             UpdateOrder::StartFirst
         } else {
             UpdateOrder::StopFirst

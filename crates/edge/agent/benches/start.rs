@@ -14,7 +14,10 @@ use synod_jobs::{AppRecord, AppState, keys};
 use synod_placement::{
     Bindings, DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase,
 };
-use synod_spec::{App, Health, Kind, Reload, Restart, Service, Stop, Template, TemplateSegment};
+use synod_spec::{
+    App, Health, Kind, Reload, Resources, Restart, RestartWhen, Service, Stop, Template,
+    TemplateSegment,
+};
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn, Watch, WatchRequest,
 };
@@ -93,9 +96,13 @@ async fn declare_app(store: &MemoryStore) {
             reset: Duration::from_secs(60),
             ok_exit: vec![0],
             tries: None,
+            when: RestartWhen::Always,
         },
         stop: Stop { signal: "KILL".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        container: None,
+        artifact: None,
+        resources: Resources::default(),
         close_stdin: false,
         env_files: Vec::new(),
         user: None,

@@ -273,7 +273,7 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use synod_spec::{Health, Kind, Protocol, Restart, RouteTarget, Stop};
+    use synod_spec::{Health, Kind, Protocol, Resources, Restart, RestartWhen, RouteTarget, Stop};
 
     use super::*;
 
@@ -282,6 +282,7 @@ mod tests {
             name: (*name).into(),
             number: None,
             protocol: *protocol,
+            publish: Vec::new(),
         });
         Service {
             name: name.into(),
@@ -301,9 +302,13 @@ mod tests {
                 reset: Duration::ZERO,
                 ok_exit: Vec::new(),
                 tries: None,
+                when: RestartWhen::Always,
             },
             stop: Stop { signal: "TERM".into(), grace: Duration::ZERO },
             update_order: None,
+            container: None,
+            artifact: None,
+            resources: Resources::default(),
             close_stdin: false,
             env_files: Vec::new(),
             user: None,

@@ -222,8 +222,12 @@ mod tests {
     fn chooses_fixed_or_free_ports() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let number = listener.local_addr().unwrap().port();
-        let port =
-            |name: &str, number| Port { name: name.into(), number, protocol: Protocol::Http };
+        let port = |name: &str, number| Port {
+            name: name.into(),
+            number,
+            protocol: Protocol::Http,
+            publish: Vec::new(),
+        };
         let error = choose_ports(&[port("http", Some(number))], |_| false).unwrap_err();
         let text = error.to_string();
         assert!(text.contains(&number.to_string()) && text.contains("auto"), "{text}");

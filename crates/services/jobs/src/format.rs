@@ -9,6 +9,7 @@
 
 mod app;
 mod config;
+mod container;
 mod events;
 mod instance;
 mod route;
@@ -18,7 +19,7 @@ mod summary;
 mod template;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -31,8 +32,9 @@ pub use app::required_format;
 
 /// The newest format that this build reads. Format 2 added data directories, subscriptions,
 /// schedules, sagas and the update order. Format 3 added `stdin`, format 4 configurations and
-/// secrets, and format 5 resilience and the conditions, actions and policies of routes.
-pub const NEWEST_FORMAT: u32 = 5;
+/// secrets, and format 5 resilience and the conditions, actions and policies of routes. Format 6
+/// added containers, artifacts, limits, published ports and `restart.when`.
+pub const NEWEST_FORMAT: u32 = 6;
 
 /// A type that is serialized through a separate representation.
 pub trait HasRepr: Sized {
@@ -104,7 +106,19 @@ macro_rules! plain {
     )*};
 }
 
-plain!(bool, u16, u32, u64, i32, String, IpAddr, PathBuf, Duration);
+plain!(bool, u16, u32, u64, i32, (i64, i64), String, IpAddr, SocketAddr, PathBuf, Duration);
+
+impl<T: HasRepr> HasRepr for Box<T> {
+    type Repr = Box<T::Repr>;
+
+    fn to_repr(&self) -> Self::Repr {
+        Box::new(T::to_repr(self))
+    }
+
+    fn from_repr(repr: Self::Repr) -> Self {
+        Self::new(T::from_repr(*repr))
+    }
+}
 
 impl<T: HasRepr> HasRepr for Vec<T> {
     type Repr = Vec<T::Repr>;

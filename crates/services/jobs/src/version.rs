@@ -1,14 +1,15 @@
 //! The version of a job: a digest of everything that a running process depends on.
 //!
 //! The instance count, dependencies and restart policy only concern the control plane, so changing
-//! them restarts nothing. The digest includes the build's output but not its command.
+//! them restarts nothing. The digest includes the build's output but not its command, and the
+//! content of an image or artifact but not its name. Published ports only concern the gateway.
 //!
 //! Versions are stored. If a release computed them differently, the first `up` after the upgrade
 //! would restart every instance and rerun every finished task. The digest therefore always uses
 //! format 1, and includes later fields only if they are set.
 
 use synod_base::Digest;
-use synod_spec::{Health, Service};
+use synod_spec::{Container, Health, Port, Resources, Service};
 
 use crate::format::HasRepr;
 use crate::keys::CorruptValueError;
@@ -43,6 +44,9 @@ pub(crate) fn version(
         stop,
         update_order: _,
         resilience: _,
+        container,
+        artifact,
+        resources,
     } = spec;
     let corrupt = |error: serde_json::Error| CorruptValueError {
         key: spec.name.clone(),
@@ -52,7 +56,7 @@ pub(crate) fn version(
         ("kind", to_json(kind)),
         ("run", to_json(run)),
         ("dir", to_json(dir)),
-        ("ports", to_json(ports)),
+        ("ports", to_json(&without_publish(ports))),
         ("env", to_json(env)),
         ("health", to_json(&health_in_format_1(health))),
         ("stop", to_json(stop)),
@@ -65,6 +69,12 @@ pub(crate) fn version(
         (!files.is_empty()).then(|| ("files", to_json(files))),
         (!files.is_empty()).then(|| ("reload", to_json(reload))),
         values_digest.map(|digest| ("values", Ok(digest.to_owned()))),
+        container.as_deref().map(|container| {
+            ("container", to_json(&Container { image: None, ..container.clone() }))
+        }),
+        spec.image().map(|image| ("image", to_json(&image.digest))),
+        artifact.as_ref().map(|artifact| ("artifact", to_json(&artifact.digest))),
+        (*resources != Resources::default()).then(|| ("resources", to_json(resources))),
     ];
     let fields = fields.into_iter().chain(added.into_iter().flatten());
     let fields = fields.map(|(name, text)| Ok((name, text.map_err(corrupt)?)));
@@ -82,6 +92,10 @@ fn health_in_format_1(health: &Health) -> Health {
     let Health { ready, live, start } = &mut health;
     [ready, live, start].into_iter().flatten().for_each(|probe| probe.interval_is_explicit = false);
     health
+}
+
+fn without_publish(ports: &[Port]) -> Vec<Port> {
+    ports.iter().map(|port| Port { publish: Vec::new(), ..port.clone() }).collect()
 }
 
 fn to_json<T: HasRepr>(value: &T) -> serde_json::Result<String> {
@@ -112,7 +126,11 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         stop,
         update_order,
         resilience,
+        container,
+        artifact,
+        resources,
     } = old;
+    let same_ports = without_publish(ports) == without_publish(&new.ports);
     let fields = [
         ("name", *name != new.name),
         ("kind", *kind != new.kind),
@@ -121,7 +139,8 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         ("data", *data != new.data),
         ("build", *build != new.build),
         ("instances", *instances != new.instances),
-        ("ports", *ports != new.ports),
+        ("ports", !same_ports),
+        ("publish", same_ports && *ports != new.ports),
         ("needs", *needs != new.needs),
         ("env", *env != new.env),
         ("env_file", *env_files != new.env_files),
@@ -138,8 +157,56 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         ("deadline", resilience.deadline != new.resilience.deadline),
         ("breaker", resilience.breaker != new.resilience.breaker),
         ("balance", resilience.balance != new.resilience.balance),
+        ("artifact", *artifact != new.artifact),
+        ("resources", *resources != new.resources),
     ];
-    fields.iter().filter(|(_, differs)| *differs).map(|(name, _)| (*name).to_owned()).collect()
+    let container_fields = match (container, &new.container) {
+        (Some(old), Some(new)) => compare_containers(old, new),
+        (Some(only), None) | (None, Some(only)) => {
+            vec![(if only.image.is_some() { "image" } else { "isolate" }, true)]
+        }
+        (None, None) => Vec::new(),
+    };
+    let fields = fields.into_iter().chain(container_fields);
+    fields.filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()).collect()
+}
+
+/// Returns each manifest key of a container, and whether its value differs.
+fn compare_containers(old: &Container, new: &Container) -> Vec<(&'static str, bool)> {
+    let Container {
+        image,
+        entrypoint,
+        workdir,
+        mounts,
+        network,
+        hostname,
+        aliases,
+        hosts,
+        cap_add,
+        cap_drop,
+        read_only,
+        without_init,
+        without_discovery_env,
+        shm_size,
+        ulimits,
+    } = old;
+    vec![
+        ("image", *image != new.image),
+        ("entrypoint", *entrypoint != new.entrypoint),
+        ("workdir", *workdir != new.workdir),
+        ("volumes", *mounts != new.mounts),
+        ("network", *network != new.network),
+        ("hostname", *hostname != new.hostname),
+        ("aliases", *aliases != new.aliases),
+        ("hosts", *hosts != new.hosts),
+        ("cap_add", *cap_add != new.cap_add),
+        ("cap_drop", *cap_drop != new.cap_drop),
+        ("read_only", *read_only != new.read_only),
+        ("init", *without_init != new.without_init),
+        ("discovery_env", *without_discovery_env != new.without_discovery_env),
+        ("shm_size", *shm_size != new.shm_size),
+        ("ulimits", *ulimits != new.ulimits),
+    ]
 }
 
 #[cfg(test)]

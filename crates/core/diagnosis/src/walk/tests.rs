@@ -231,6 +231,8 @@ fn distinguishes_wrong_port_from_slow_start() {
         started_ms: Some(1),
         ready_ms: None,
         files_unchanged: true,
+        has_private_ports: false,
+        unenforced_limits: Vec::new(),
         exit: None,
         bindings: Bindings::default(),
         reload_error: None,

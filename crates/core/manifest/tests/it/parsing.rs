@@ -57,8 +57,14 @@ fn probe_can_be_disabled() {
 #[test]
 fn ports_keep_manifest_order() {
     let api = service("ports = { web = 8081, admin = { port = \"auto\", proto = \"tcp\" } }");
-    let web = Port { name: "web".into(), number: Some(8081), protocol: Protocol::Http };
-    let admin = Port { name: "admin".into(), number: None, protocol: Protocol::Tcp };
+    let web = Port {
+        name: "web".into(),
+        number: Some(8081),
+        protocol: Protocol::Http,
+        publish: Vec::new(),
+    };
+    let admin =
+        Port { name: "admin".into(), number: None, protocol: Protocol::Tcp, publish: Vec::new() };
     assert_eq!(api.ports, [web, admin]);
 }
 

@@ -37,7 +37,7 @@ pub(super) fn run_state(view: &JobView<'_>, observed: ObservedInstance<'_>) -> R
 #[derive(Debug)]
 pub(super) struct SlotInstances<'a> {
     pub(super) number: u32,
-    /// The task instance that finished successfully.
+    /// The instance that finished successfully.
     pub(super) done: Option<ObservedInstance<'a>>,
     /// The running or held instance of the current version.
     pub(super) current: Option<ObservedInstance<'a>>,
@@ -88,7 +88,7 @@ impl<'a> SlotInstances<'a> {
         let is_inconsistent = state == RunState::Live && observed.instance.desired == Desired::Hold;
         match state {
             RunState::Dead => {
-                if view.job.spec.kind == Kind::Task && is_current && observed.is_done() {
+                if observed.has_finished(view.job) {
                     self.done = Some(observed);
                 }
                 self.current_attempted |= is_current;
@@ -160,7 +160,9 @@ fn has_work(view: &JobView<'_>, observed: ObservedInstance<'_>) -> bool {
         return false;
     }
     let is_claimed = |port: &u16| view.ports_to_release.contains(port);
-    if status.is_some_and(|status| status.ports.values().any(is_claimed)) {
+    if status
+        .is_some_and(|status| !status.has_private_ports && status.ports.values().any(is_claimed))
+    {
         return false;
     }
     match view.job.spec.kind {

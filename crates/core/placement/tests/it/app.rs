@@ -58,7 +58,12 @@ impl ModelManifest {
         let owned = PORTS.iter().zip(self.port_owners).filter(|(_, owner)| *owner == Some(index));
         for (number, _) in owned.filter(|_| kind == Kind::Service) {
             let name = number.to_string();
-            job.spec.ports.push(Port { name, number: Some(*number), protocol: Protocol::Http });
+            job.spec.ports.push(Port {
+                name,
+                number: Some(*number),
+                protocol: Protocol::Http,
+                publish: Vec::new(),
+            });
             job.spec.instances = 1;
         }
         for needed in

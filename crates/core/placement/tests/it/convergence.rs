@@ -145,6 +145,8 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             phase,
             ready: ready && phase == Phase::Running,
             files_unchanged: false,
+            has_private_ports: false,
+            unenforced_limits: Vec::new(),
             standby_address: None,
             reason: None,
             pid: None,

@@ -11,7 +11,9 @@ use synod_placement::{
     JobSummary, JobView, Node, NodeLoad, ObservedInstance, Phase, PortHolder, ReconcileAction,
     ReconcilePlan, reconcile, summary,
 };
-use synod_spec::{Health, Kind, Port, Protocol, Reload, Restart, Service, Stop};
+use synod_spec::{
+    Health, Kind, Port, Protocol, Reload, Resources, Restart, RestartWhen, Service, Stop,
+};
 
 pub(crate) const BACKOFF_MIN_MS: u64 = 1_000;
 pub(crate) const BACKOFF_MAX_MS: u64 = 8_000;
@@ -63,7 +65,8 @@ struct ExpectedBackoff {
 }
 
 pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
-    let port = Port { name: "http".into(), number: port, protocol: Protocol::Http };
+    let port =
+        Port { name: "http".into(), number: port, protocol: Protocol::Http, publish: Vec::new() };
     let spec = Service {
         name: "order".into(),
         kind,
@@ -82,9 +85,13 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
             reset: Duration::from_millis(RESET_MS),
             ok_exit: vec![0],
             tries: None,
+            when: RestartWhen::Always,
         },
         stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        container: None,
+        artifact: None,
+        resources: Resources::default(),
         close_stdin: false,
         env_files: Vec::new(),
         user: None,
@@ -481,6 +488,8 @@ fn starting_status(id: &str) -> InstanceStatus {
         phase: Phase::Starting,
         ready: false,
         files_unchanged: false,
+        has_private_ports: false,
+        unenforced_limits: Vec::new(),
         standby_address: None,
         reason: None,
         pid: None,

@@ -128,6 +128,8 @@ impl InstanceTask {
             phase: Phase::Starting,
             ready: false,
             files_unchanged: false,
+            has_private_ports: false,
+            unenforced_limits: Vec::new(),
             standby_address: None,
             reason: None,
             pid: None,

@@ -124,7 +124,12 @@ mod tests {
     #[test]
     fn port_stays_reserved_until_released() {
         let ports = Arc::new(PortAllocator::default());
-        let wanted = [Port { name: "http".into(), number: None, protocol: Protocol::Http }];
+        let wanted = [Port {
+            name: "http".into(),
+            number: None,
+            protocol: Protocol::Http,
+            publish: Vec::new(),
+        }];
         let chosen: Vec<_> =
             (0..2000).map(|_| ports.allocate("web-0-1", &wanted).unwrap()).collect();
         let numbers: BTreeSet<u16> = chosen.iter().map(|held| held.numbers["http"]).collect();

@@ -13,8 +13,8 @@ use synod_placement::{
     Bindings, DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase,
 };
 use synod_spec::{
-    App, Health, Kind, Port, Probe, ProbeAction, Protocol, Reload, Restart, Service, Stop,
-    Template, TemplateSegment,
+    App, Health, Kind, Port, Probe, ProbeAction, Protocol, Reload, Resources, Restart, RestartWhen,
+    Service, Stop, Template, TemplateSegment,
 };
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, WatchRequest,
@@ -119,9 +119,13 @@ impl AgentHarness {
                 reset: Duration::from_secs(60),
                 ok_exit: vec![0],
                 tries: None,
+                when: RestartWhen::Always,
             },
             stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(20) },
             update_order: None,
+            container: None,
+            artifact: None,
+            resources: Resources::default(),
             close_stdin: false,
             env_files: Vec::new(),
             user: None,
@@ -377,7 +381,7 @@ pub(crate) fn literal_template(literal: &str) -> Template {
 }
 
 pub(crate) fn port(name: &str, number: Option<u16>) -> Port {
-    Port { name: name.into(), number, protocol: Protocol::Http }
+    Port { name: name.into(), number, protocol: Protocol::Http, publish: Vec::new() }
 }
 
 pub(crate) fn probe(action: ProbeAction) -> Probe {

@@ -179,6 +179,8 @@ impl EventsHarness {
         let is_standby = phase == Phase::Running && !ready;
         let status = InstanceStatus {
             files_unchanged: false,
+            has_private_ports: false,
+            unenforced_limits: Vec::new(),
             id,
             phase,
             ready,

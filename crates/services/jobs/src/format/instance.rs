@@ -174,6 +174,9 @@ fields!(InstanceStatus {
     #[serde(default = "no_bindings", skip_serializing_if = "has_no_bindings")]
     failed_bindings: Bindings,
     exit: Option<Exit>,
+} optional {
+    has_private_ports: bool,
+    unenforced_limits: Vec<String>,
 });
 
 words!(Phase {

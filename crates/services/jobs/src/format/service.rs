@@ -1,13 +1,15 @@
 //! The serialization of service specifications.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_spec::{
-    Build, FileSource, Health, Kind, Need, NeedCondition, Port, Probe, ProbeAction, Protocol,
-    Reload, Resilience, Restart, Service, Stop, Template, TemplateSegment, UpdateOrder,
+    Artifact, Build, Container, FileSource, Health, Kind, Need, NeedCondition, Port, Probe,
+    ProbeAction, Protocol, Reload, Resilience, Resources, Restart, RestartWhen, Service, Stop,
+    Template, TemplateSegment, UpdateOrder,
 };
 
 use super::config::{is_roll, roll};
@@ -44,11 +46,17 @@ fields!(Service {
     update_order: Option<UpdateOrder>,
 } optional {
     resilience: Resilience,
+    container: Option<Box<Container>>,
+    artifact: Option<Artifact>,
+    resources: Resources,
 });
 
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn required_format(service: &Service) -> u32 {
+    if needs_format_6(service) {
+        return 6;
+    }
     if service.resilience != Resilience::default() {
         return 5;
     }
@@ -76,6 +84,17 @@ pub(super) fn required_format(service: &Service) -> u32 {
     if needs_format_2 { 2 } else { FIRST_FORMAT }
 }
 
+fn needs_format_6(service: &Service) -> bool {
+    let Health { ready, live, start } = &service.health;
+    let mut probes = [ready, live, start].into_iter().flatten();
+    service.container.is_some()
+        || service.artifact.is_some()
+        || service.resources != Resources::default()
+        || service.restart.when != RestartWhen::Always
+        || service.ports.iter().any(|port| !port.publish.is_empty())
+        || probes.any(|probe| matches!(probe.action, ProbeAction::ExecArgs { .. }))
+}
+
 words!(UpdateOrder {
     StartFirst = "start-first",
     StopFirst = "stop-first",
@@ -92,6 +111,8 @@ fields!(Port {
     name: String,
     number: Option<u16>,
     protocol: Protocol,
+} optional {
+    publish: Vec<SocketAddr>,
 });
 
 words!(Protocol {
@@ -133,6 +154,7 @@ fields!(Probe {
 #[serde(rename_all = "kebab-case")]
 pub enum ProbeActionRepr {
     Exec { command: String },
+    ExecArgs { args: Vec<String> },
     Grpc { port: String, service: String },
     Http { port: String, path: String },
     Log { pattern: String },
@@ -145,6 +167,7 @@ impl HasRepr for ProbeAction {
     fn to_repr(&self) -> ProbeActionRepr {
         match self.clone() {
             Self::Exec { command } => ProbeActionRepr::Exec { command },
+            Self::ExecArgs { args } => ProbeActionRepr::ExecArgs { args },
             Self::Grpc { port, service } => ProbeActionRepr::Grpc { port, service },
             Self::Http { port, path } => ProbeActionRepr::Http { port, path },
             Self::Log { pattern } => ProbeActionRepr::Log { pattern },
@@ -155,6 +178,7 @@ impl HasRepr for ProbeAction {
     fn from_repr(repr: ProbeActionRepr) -> Self {
         match repr {
             ProbeActionRepr::Exec { command } => Self::Exec { command },
+            ProbeActionRepr::ExecArgs { args } => Self::ExecArgs { args },
             ProbeActionRepr::Grpc { port, service } => Self::Grpc { port, service },
             ProbeActionRepr::Http { port, path } => Self::Http { port, path },
             ProbeActionRepr::Log { pattern } => Self::Log { pattern },
@@ -170,6 +194,14 @@ fields!(Restart {
     ok_exit: Vec<i32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tries: Option<u32>,
+} optional {
+    when: RestartWhen,
+});
+
+words!(RestartWhen {
+    Always = "always",
+    Never = "never",
+    OnFailure = "on-failure",
 });
 
 fields!(Stop { signal: String, grace: Duration });

@@ -116,6 +116,8 @@ impl FakeAgentWorker {
             phase,
             ready,
             files_unchanged: false,
+            has_private_ports: false,
+            unenforced_limits: Vec::new(),
             standby_address: None,
             reason: None,
             pid: Some(1),

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use synod_jobs::{AppStatus, ApplyParams, ControlLoop, ControlLoopOptions, Jobs};
 use synod_spec::{
-    App, Health, Kind, Need, NeedCondition, Port, Protocol, Reload, Restart, Route, RouteTarget,
-    Service, Stop, Template, TemplateSegment,
+    App, Health, Kind, Need, NeedCondition, Port, Protocol, Reload, Resources, Restart,
+    RestartWhen, Route, RouteTarget, Service, Stop, Template, TemplateSegment,
 };
 use synod_store::{KeyRange, KeyValue, Op, Put, RangeRequest, SYNOD, Store, Txn};
 use synod_testkit::MemoryStore;
@@ -108,7 +108,8 @@ fn now_ms(started: Instant) -> u64 {
 }
 
 pub(crate) fn service(name: &str) -> Service {
-    let port = Port { name: "http".into(), number: None, protocol: Protocol::Http };
+    let port =
+        Port { name: "http".into(), number: None, protocol: Protocol::Http, publish: Vec::new() };
     let [backoff_min, backoff_max, reset] = [1, 60, 60].map(Duration::from_secs);
     Service {
         name: name.into(),
@@ -122,9 +123,19 @@ pub(crate) fn service(name: &str) -> Service {
         needs: Vec::new(),
         env: BTreeMap::new(),
         health: Health { ready: None, live: None, start: None },
-        restart: Restart { backoff_min, backoff_max, reset, ok_exit: vec![0], tries: None },
+        restart: Restart {
+            backoff_min,
+            backoff_max,
+            reset,
+            ok_exit: vec![0],
+            tries: None,
+            when: RestartWhen::Always,
+        },
         stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        container: None,
+        artifact: None,
+        resources: Resources::default(),
         close_stdin: false,
         env_files: Vec::new(),
         user: None,

@@ -127,7 +127,12 @@ async fn fixed_port_moves_to_dependency_of_its_holder() {
     let _control = cluster.start_loop("a");
     let agent = FakeAgent::start(&cluster, "laptop", &[("migrate", 1)]).await;
     let with_port = |mut service: Service, number| {
-        service.ports = vec![Port { name: "http".into(), number, protocol: Protocol::Http }];
+        service.ports = vec![Port {
+            name: "http".into(),
+            number,
+            protocol: Protocol::Http,
+            publish: Vec::new(),
+        }];
         service
     };
     cluster.jobs.apply(&app("shop", [with_port(service("web"), Some(9000))])).await.unwrap();
