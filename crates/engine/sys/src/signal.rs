@@ -29,6 +29,28 @@ const NAMES: [(&str, i32); 17] = [
     ("WINCH", libc::SIGWINCH),
 ];
 
+/// The other standard signals, which are displayed by number.
+const RARE_NAMES: [(&str, i32); 14] = [
+    ("IO", libc::SIGIO),
+    ("PIPE", libc::SIGPIPE),
+    ("PROF", libc::SIGPROF),
+    ("PWR", libc::SIGPWR),
+    ("STKFLT", libc::SIGSTKFLT),
+    ("SYS", libc::SIGSYS),
+    ("TRAP", libc::SIGTRAP),
+    ("TSTP", libc::SIGTSTP),
+    ("TTIN", libc::SIGTTIN),
+    ("TTOU", libc::SIGTTOU),
+    ("URG", libc::SIGURG),
+    ("VTALRM", libc::SIGVTALRM),
+    ("XCPU", libc::SIGXCPU),
+    ("XFSZ", libc::SIGXFSZ),
+];
+
+/// The real-time signals as glibc numbers them. Images rely on that, whichever C library Synod has.
+const REAL_TIME_MIN: i32 = 34;
+const REAL_TIME_MAX: i32 = 64;
+
 impl Signal {
     /// A child changed state.
     pub const CHLD: Self = Self(libc::SIGCHLD);
@@ -52,7 +74,19 @@ impl Signal {
     pub fn parse(name: &str) -> Option<Self> {
         let upper = name.to_ascii_uppercase();
         let short = upper.strip_prefix("SIG").unwrap_or(&upper);
-        NAMES.iter().find(|(name, _)| *name == short).map(|&(_, number)| Self(number))
+        let named = NAMES.iter().chain(&RARE_NAMES).find(|(name, _)| *name == short);
+        named.map(|&(_, number)| Self(number)).or_else(|| Self::parse_real_time(short))
+    }
+
+    /// Parses names such as `RTMIN`, `RTMIN+3` and `RTMAX-1`.
+    fn parse_real_time(name: &str) -> Option<Self> {
+        let (base, offset) = match name.split_at_checked(5)? {
+            ("RTMAX", offset) => (REAL_TIME_MAX, offset),
+            ("RTMIN", offset) => (REAL_TIME_MIN, offset),
+            _ => return None,
+        };
+        let number = if offset.is_empty() { base } else { base.checked_add(offset.parse().ok()?)? };
+        (REAL_TIME_MIN..=REAL_TIME_MAX).contains(&number).then_some(Self(number))
     }
 
     #[must_use]
