@@ -47,6 +47,11 @@ const STATEFUL_PROGRAMS: [&str; 19] = [
 pub fn hints(app: &App, is_root: bool, read_file: &dyn Fn(&Path) -> Option<String>) -> Vec<String> {
     let mut hints = Vec::new();
     for service in app.services.values() {
+        if service.image().is_some() {
+            // The image's entry point, user and files decide what `run` means.
+            hints.extend(protocol_hint(service));
+            continue;
+        }
         let commands = service.commands();
         hints.extend(missing_data_hint(service, &commands));
         hints.extend(redis_dir_hint(service, &commands));
@@ -63,7 +68,8 @@ pub fn hints(app: &App, is_root: bool, read_file: &dyn Fn(&Path) -> Option<Strin
 
 fn missing_data_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     let (name, program) = (&service.name, stateful_program(commands)?);
-    (service.kind == Kind::Service && service.data.is_none()).then(|| {
+    let has_storage = service.data.is_some() || service.owns_volume();
+    (service.kind == Kind::Service && !has_storage).then(|| {
         format!(
             "service {name} runs {program}, which keeps files: set `data = \"DIR\"`, so that two \
              instances never use them at once"
@@ -172,6 +178,15 @@ mod tests {
         check("run = ['sh', '-c', 'until psql -U postgres postgres; do sleep 1; done; web']", None);
         check("run = 'etcd'\ndata = 'x'", None);
         check("run = 'etcd'\nkind = 'task'", None);
+    }
+
+    #[test]
+    fn images_get_only_the_protocol_hint() {
+        for run in ["postgres", "nginx", "app $HOME"] {
+            assert_eq!(hints_for(&format!("image = 'x'\nrun = '{run}'")), [""; 0]);
+        }
+        let hints = hints_for("image = 'docker.io/library/postgres:17'\nports.sql = 5432");
+        assert!(hints[0].contains("postgresql://"), "{hints:?}");
     }
 
     #[test]

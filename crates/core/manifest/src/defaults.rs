@@ -23,6 +23,9 @@ const DAY: Duration = seconds(24 * 3600);
 pub(crate) const INSTANCES: u32 = 1;
 pub(crate) const INSTANCES_RANGE: RangeInclusive<u32> = 1..=1000;
 
+pub(crate) const MEMORY_MIN: u64 = 4 << 20;
+pub(crate) const PIDS_RANGE: RangeInclusive<u32> = 1..=4_194_304;
+
 pub(crate) const BUILD_TIMEOUT: Duration = seconds(600);
 pub(crate) const BUILD_TIMEOUT_RANGE: RangeInclusive<Duration> = seconds(1)..=DAY;
 

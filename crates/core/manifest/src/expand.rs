@@ -1,5 +1,6 @@
 //! Renders an app as a manifest with explicit defaults.
 
+mod container;
 mod route;
 
 use std::fmt::Write as _;
@@ -7,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use synod_spec::{
     App, ConfigSource, ConfigSpec, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe,
-    ProbeAction, ProbeRole, Protocol, Retention, SagaAction, SagaSpec, SagaStep, Schedule,
-    SecretSource, Service, StartAt, Subscription, Template,
+    ProbeAction, ProbeRole, Protocol, RestartWhen, Retention, SagaAction, SagaSpec, SagaStep,
+    Schedule, SecretSource, Service, StartAt, Subscription, Template,
 };
 use synod_text::{format_duration, format_size};
 use synod_toml::is_bare_key;
@@ -96,7 +97,15 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         Kind::Task => "task",
     };
     writeln!(out, "kind = \"{service_kind}\"")?;
-    writeln!(out, "run = {}", array(service.run.iter().map(quote_template)))?;
+    if let Some(container) = &service.container {
+        container::write_container(out, container, base)?;
+    }
+    if let Some(artifact) = &service.artifact {
+        writeln!(out, "artifact = {}", quote_literal(&relative(&artifact.path, base)))?;
+    }
+    if !service.run.is_empty() {
+        writeln!(out, "run = {}", array(service.run.iter().map(quote_template)))?;
+    }
     writeln!(out, "dir = {}", quote_literal(&relative(&service.dir, base)))?;
     if let Some(data) = &service.data {
         let relative_path = map_path(data, |path| relative(Path::new(path), base).into());
@@ -128,6 +137,7 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         writeln!(out, "build = {{ command = {command}, timeout = \"{timeout}\" }}")?;
     }
     writeln!(out, "instances = {}", service.instances)?;
+    container::write_resources(out, service.resources)?;
     if !service.ports.is_empty() {
         writeln!(out, "ports = {}", inline_table(service.ports.iter().map(format_port)))?;
     }
@@ -145,13 +155,22 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
     let (min, max) = (format_duration(restart.backoff_min), format_duration(restart.backoff_max));
     let reset = format_duration(restart.reset);
     let tries = restart.tries.map_or_else(String::new, |tries| format!(", tries = {tries}"));
+    let when = match restart.when {
+        RestartWhen::Always => "",
+        RestartWhen::Never => "when = \"never\", ",
+        RestartWhen::OnFailure => "when = \"on-failure\", ",
+    };
     writeln!(
         out,
-        "restart = {{ backoff = \"{min}..{max}\", reset = \"{reset}\", ok_exit = {codes}{tries} }}"
+        "restart = {{ {when}backoff = \"{min}..{max}\", reset = \"{reset}\", \
+         ok_exit = {codes}{tries} }}"
     )?;
     let grace = format_duration(service.stop.grace);
-    let signal = quote_literal(&service.stop.signal);
-    writeln!(out, "stop = {{ signal = {signal}, grace = \"{grace}\" }}")?;
+    let signal = match service.image() {
+        Some(image) if image.inherits_stop_signal => String::new(),
+        _ => format!("signal = {}, ", quote_literal(&service.stop.signal)),
+    };
+    writeln!(out, "stop = {{ {signal}grace = \"{grace}\" }}")?;
     let order = if service.stops_first() { "stop-first" } else { "start-first" };
     writeln!(out, "update = {{ order = \"{order}\" }}")?;
     KeyWriter(out).resilience(&service.resilience);
@@ -159,7 +178,14 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
     if service.kind == Kind::Service {
         let health = &service.health;
         writeln!(out, "\n[service.{}.health]", format_key(&service.name))?;
-        writeln!(out, "ready = {}", format_probe(ProbeRole::Ready, health.ready.as_ref()))?;
+        let ready = format_probe(ProbeRole::Ready, health.ready.as_ref());
+        match (service.image().is_some_and(|image| image.inherits_health), &health.ready) {
+            (true, None) => writeln!(out, "ready = \"image\"")?,
+            (true, Some(_)) => {
+                writeln!(out, "# ready is the image's health check, or else {ready}")?
+            }
+            (false, _) => writeln!(out, "ready = {ready}")?,
+        }
         writeln!(out, "live = {}", format_probe(ProbeRole::Live, health.live.as_ref()))?;
         writeln!(out, "start = {}", format_probe(ProbeRole::Start, health.start.as_ref()))?;
     }
@@ -292,23 +318,19 @@ fn format_port(port: &Port) -> String {
         Protocol::Http => "http",
         Protocol::Tcp => "tcp",
     };
-    format!("{} = {{ port = {number}, proto = \"{protocol}\" }}", format_key(&port.name))
+    let mut fields = vec![format!("port = {number}"), format!("proto = \"{protocol}\"")];
+    if !port.publish.is_empty() {
+        let addresses = port.publish.iter().map(|address| quote(&address.to_string()));
+        fields.push(format!("publish = {}", array(addresses)));
+    }
+    format!("{} = {}", format_key(&port.name), inline_table(fields))
 }
 
 fn format_probe(role: ProbeRole, probe: Option<&Probe>) -> String {
     let Some(probe) = probe else { return "\"none\"".to_owned() };
-    let check = match &probe.action {
-        ProbeAction::Exec { command } => format!("exec:{command}"),
-        ProbeAction::ExecArgs { .. } => String::new(),
-        ProbeAction::Grpc { port, service } if service.is_empty() => format!("grpc:{port}"),
-        ProbeAction::Grpc { port, service } => format!("grpc:{port}/{service}"),
-        ProbeAction::Http { port, path } => format!("http:{port}{path}"),
-        ProbeAction::Log { pattern } => format!("log:{pattern}"),
-        ProbeAction::Tcp { port } => format!("tcp:{port}"),
-    };
     let every = probe.explicit_interval(role).map_or_else(|| "auto".to_owned(), format_duration);
     let mut fields = vec![
-        format!("check = {}", quote_literal(&check)),
+        format!("check = {}", format_check(&probe.action)),
         format!("every = \"{every}\""),
         format!("timeout = \"{}\"", format_duration(probe.timeout)),
     ];
@@ -317,6 +339,19 @@ fn format_probe(role: ProbeRole, probe: Option<&Probe>) -> String {
     }
     fields.push(format!("grace = \"{}\"", format_duration(probe.grace)));
     inline_table(fields)
+}
+
+fn format_check(action: &ProbeAction) -> String {
+    let check = match action {
+        ProbeAction::Exec { command } => format!("exec:{command}"),
+        ProbeAction::ExecArgs { args } => return array(args.iter().map(|arg| quote_literal(arg))),
+        ProbeAction::Grpc { port, service } if service.is_empty() => format!("grpc:{port}"),
+        ProbeAction::Grpc { port, service } => format!("grpc:{port}/{service}"),
+        ProbeAction::Http { port, path } => format!("http:{port}{path}"),
+        ProbeAction::Log { pattern } => format!("log:{pattern}"),
+        ProbeAction::Tcp { port } => format!("tcp:{port}"),
+    };
+    quote_literal(&check)
 }
 
 /// Returns `dir` relative to `base`, or unchanged if it is outside `base`.

@@ -5,7 +5,7 @@ use synod_text::did_you_mean;
 use synod_toml::{NodeValue, TomlNode};
 
 use crate::defaults;
-use crate::outline::OutlineService;
+use crate::outline::{Isolation, OutlineService};
 use crate::path::is_request_path;
 use crate::reader::ManifestReader;
 use crate::section::{ManifestSection, SectionKeys};
@@ -48,9 +48,18 @@ fn read_probe(
     service: &OutlineService<'_>,
     role: ProbeRole,
 ) -> Option<Option<Probe>> {
-    if let NodeValue::String(_) = node.value {
-        let text = reader.string(node)?;
-        if text == "none" {
+    if is_image_check(node) {
+        if role != ProbeRole::Ready || service.isolation != Isolation::Image {
+            reader.report_help(
+                node,
+                "\"image\" applies only to the ready probe of an image",
+                CHECK_HELP,
+            );
+        }
+        return Some(None);
+    }
+    if let NodeValue::Array(_) | NodeValue::String(_) = node.value {
+        if node.as_str().is_some() && reader.string(node)? == "none" {
             return Some(None);
         }
         let action = read_check(reader, node, service, role)?;
@@ -86,6 +95,11 @@ fn read_probe(
     Some(Some(probe))
 }
 
+/// Returns whether the probe is the image's health check, with no default if the image has none.
+pub(crate) fn is_image_check(node: &TomlNode) -> bool {
+    node.as_str() == Some("image")
+}
+
 /// Returns whether the value is `"auto"`. [`expand`](crate::expand) writes that for the default
 /// interval, which is not a single duration.
 fn is_auto(node: &TomlNode) -> bool {
@@ -98,6 +112,9 @@ fn read_check(
     service: &OutlineService<'_>,
     role: ProbeRole,
 ) -> Option<ProbeAction> {
+    if let Some(words) = node.as_array() {
+        return read_exec_args(reader, node, words);
+    }
     let text = reader.string(node)?;
     let (check_kind, argument) = match text.split_once(':') {
         Some((check_kind, argument)) => (check_kind, Some(argument)),
@@ -135,6 +152,19 @@ fn read_exec(reader: &ManifestReader<'_>, node: &TomlNode, command: &str) -> Opt
         return None;
     }
     Some(ProbeAction::Exec { command: command.to_owned() })
+}
+
+fn read_exec_args(
+    reader: &ManifestReader<'_>,
+    node: &TomlNode,
+    words: &[TomlNode],
+) -> Option<ProbeAction> {
+    let args: Vec<_> = words.iter().map(|word| reader.string(word)).collect::<Option<_>>()?;
+    if args.first().is_none_or(String::is_empty) {
+        reader.report(node, "the program is empty");
+        return None;
+    }
+    Some(ProbeAction::ExecArgs { args })
 }
 
 fn read_grpc(

@@ -10,8 +10,10 @@
 //! references may use. Last, one module per table (`service`, `health`, `route` and so on) reads
 //! the values and resolves references. `docs/reference/manifest.md` is the user's reference.
 
+mod command;
 mod config;
 mod config_table;
+mod container;
 mod data;
 mod defaults;
 mod encoding;
@@ -33,6 +35,7 @@ mod port;
 mod reader;
 mod reference;
 mod resilience;
+mod resources;
 mod retention;
 mod route;
 mod saga;

@@ -2,23 +2,29 @@
 
 use std::time::Duration;
 
-use synod_spec::{Build, Kind, Restart, Stop};
+use synod_spec::{Build, Kind, Restart, RestartWhen, Stop};
 use synod_text::did_you_mean;
 use synod_toml::{NodeValue, TomlNode};
 
 use crate::defaults;
+use crate::outline::OutlineService;
 use crate::reader::{ManifestReader, labeled_list};
 use crate::section::{ManifestSection, SectionKeys};
 
 pub(crate) const BUILD_KEYS: SectionKeys =
     SectionKeys { supported: &["command", "timeout"], planned: &[] };
-pub(crate) const RESTART_KEYS: SectionKeys =
-    SectionKeys { supported: &["backoff", "ok_exit", "reset", "tries"], planned: &["move_after"] };
+pub(crate) const RESTART_KEYS: SectionKeys = SectionKeys {
+    supported: &["backoff", "ok_exit", "reset", "tries", "when"],
+    planned: &["move_after"],
+};
 pub(crate) const STOP_KEYS: SectionKeys =
     SectionKeys { supported: &["grace", "signal"], planned: &["pre"] };
 
-/// The allowed stop signals.
+/// The usual stop signals.
 const SIGNALS: [&str; 9] = ["ABRT", "ALRM", "HUP", "INT", "KILL", "QUIT", "TERM", "USR1", "USR2"];
+/// The other signals of Linux, except for the real-time ones.
+const RARE_SIGNALS: &str = "BUS CHLD CONT FPE ILL IO PIPE PROF PWR SEGV STKFLT STOP SYS TRAP TSTP \
+    TTIN TTOU URG VTALRM WINCH XCPU XFSZ";
 
 /// Reads `build`, which is a command or a table.
 pub(crate) fn read_build(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Build> {
@@ -55,9 +61,13 @@ fn read_command(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> 
 pub(crate) fn read_restart(
     reader: &ManifestReader<'_>,
     node: &TomlNode,
-    kind: Kind,
+    service: &OutlineService<'_>,
 ) -> Option<Restart> {
+    let (kind, when) = (service.kind, service.restart_when);
     let section = ManifestSection::open(reader, node, &RESTART_KEYS)?;
+    if let (Kind::Task, Some(node)) = (kind, section.get("when")) {
+        reader.report_help(node, "applies only to services", "tries = 1 runs a task only once");
+    }
     let default = defaults::restart(kind);
     let backoff = match section.get("backoff") {
         Some(node) => read_backoff(reader, node),
@@ -72,7 +82,7 @@ pub(crate) fn read_restart(
         None => Some(default.ok_exit),
     };
     let tries = match section.get("tries") {
-        Some(node) => read_tries(reader, node, kind).map(Some),
+        Some(node) => read_tries(reader, node, service).map(Some),
         None => Some(default.tries),
     };
     let (backoff_min, backoff_max) = backoff?;
@@ -82,14 +92,18 @@ pub(crate) fn read_restart(
         reset: reset?,
         ok_exit: ok_exit?,
         tries: tries?,
-        when: synod_spec::RestartWhen::Always,
+        when,
     })
 }
 
-fn read_tries(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Option<u32> {
-    if kind == Kind::Service {
+fn read_tries(
+    reader: &ManifestReader<'_>,
+    node: &TomlNode,
+    service: &OutlineService<'_>,
+) -> Option<u32> {
+    if service.kind == Kind::Service && service.restart_when != RestartWhen::OnFailure {
         let help = "remove tries; `backoff` sets the delay between restarts";
-        reader.report_help(node, "applies only to tasks; a service is always restarted", help);
+        reader.report_help(node, "applies only to tasks, and to when = \"on-failure\"", help);
         return None;
     }
     reader.integer(node, defaults::TRIES_RANGE)
@@ -144,12 +158,19 @@ pub(crate) fn read_stop(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<
 
 fn read_signal(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let signal = reader.string(node)?;
-    if SIGNALS.contains(&signal.as_str()) {
+    if SIGNALS.contains(&signal.as_str()) || is_rare_signal(&signal) {
         return Some(signal);
     }
     let upper = signal.to_ascii_uppercase();
     let suggestion = did_you_mean(upper.strip_prefix("SIG").unwrap_or(&upper), SIGNALS);
     let message = format!("unknown signal {signal:?}{suggestion}");
-    reader.report_help(node, message, labeled_list("the signals are", SIGNALS));
+    reader.report_help(node, message, labeled_list("the usual signals are", SIGNALS));
     None
+}
+
+fn is_rare_signal(name: &str) -> bool {
+    match name.strip_prefix("RTMIN+").or_else(|| name.strip_prefix("RTMAX-")) {
+        Some(offset) => offset.parse::<u8>().is_ok_and(|offset| offset <= 30),
+        None => RARE_SIGNALS.split(' ').chain(["RTMAX", "RTMIN"]).any(|known| known == name),
+    }
 }

@@ -22,7 +22,7 @@ pub(crate) fn is_name(name: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
 }
 
-const NAME_HELP: &str =
+pub(crate) const NAME_HELP: &str =
     "a letter, then letters, digits and hyphens; lower case, at most 40 characters";
 
 /// Returns whether the entry's key is a valid name, and reports it if not.

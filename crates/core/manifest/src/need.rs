@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_spec::{Kind, Need, NeedCondition};
+use synod_spec::{Kind, Need, NeedCondition, RestartWhen};
 use synod_text::did_you_mean;
 use synod_toml::TomlNode;
 
@@ -63,6 +63,7 @@ fn read_need(
         (Some("started"), _) => NeedCondition::Started,
         (Some("ready"), Kind::Service) => NeedCondition::Ready,
         (Some("done"), Kind::Task) => NeedCondition::Done,
+        (Some("done"), _) if service.restart_when != RestartWhen::Always => NeedCondition::Done,
         (Some("ready"), Kind::Task) => {
             let help = format!("write \"{name}:done\" to wait until it finishes");
             reader.report_help(node, format!("{name:?} is a task, which is never ready"), help);

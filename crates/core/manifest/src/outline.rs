@@ -3,8 +3,9 @@
 //! References may point forward, so all names must be known before any is resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
-use synod_spec::{Kind, Port, Protocol, SecretSource};
+use synod_spec::{Kind, NetworkMode, Port, Protocol, RestartWhen, SecretSource};
 use synod_text::did_you_mean;
 use synod_toml::{TomlEntry, TomlNode};
 
@@ -27,10 +28,20 @@ pub(crate) struct ManifestOutline<'a> {
 pub(crate) struct OutlineService<'a> {
     pub(crate) name: &'a str,
     pub(crate) kind: Kind,
+    pub(crate) isolation: Isolation,
+    pub(crate) network: NetworkMode,
+    pub(crate) restart_when: RestartWhen,
     pub(crate) has_files: bool,
     /// In manifest order. Includes invalid ports, so that a reference to one causes no second
     /// error.
     pub(crate) ports: Vec<OutlinePort<'a>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Isolation {
+    Image,
+    Process,
+    Sandbox,
 }
 
 impl<'a> ManifestOutline<'a> {
@@ -41,13 +52,8 @@ impl<'a> ManifestOutline<'a> {
         routes: &'a [TomlEntry],
         sagas: &'a [TomlEntry],
     ) -> Self {
-        let outline = |entry: &'a TomlEntry| {
-            let name = entry.key.as_str();
-            let kind = entry.node.get("kind").map_or(Kind::Service, |node| read_kind(reader, node));
-            let ports = entry.node.get("ports").map(|node| read_ports(reader, node));
-            let has_files = entry.node.get("files").is_some_and(|node| !node.entries().is_empty());
-            (name, OutlineService { name, kind, has_files, ports: ports.unwrap_or_default() })
-        };
+        let outline =
+            |entry: &'a TomlEntry| (entry.key.as_str(), OutlineService::read(reader, entry));
         Self {
             services: services.iter().map(outline).collect(),
             routes: routes.iter().map(|entry| entry.key.as_str()).collect(),
@@ -97,7 +103,26 @@ impl<'a> ManifestOutline<'a> {
     }
 }
 
-impl OutlineService<'_> {
+impl<'a> OutlineService<'a> {
+    fn read(reader: &ManifestReader<'_>, entry: &'a TomlEntry) -> Self {
+        let node = &entry.node;
+        let isolation = read_isolation(reader, node);
+        let network = node.get("network").and_then(|node| reader.choice(node, &NETWORKS));
+        let when = node.get("restart").and_then(|node| node.get("when"));
+        Self {
+            name: &entry.key,
+            kind: node.get("kind").map_or(Kind::Service, |node| read_kind(reader, node)),
+            isolation,
+            network: network.unwrap_or(match isolation {
+                Isolation::Image => NetworkMode::Private,
+                Isolation::Process | Isolation::Sandbox => NetworkMode::Host,
+            }),
+            restart_when: when.and_then(|node| reader.choice(node, &RESTARTS)).unwrap_or_default(),
+            has_files: node.get("files").is_some_and(|node| !node.entries().is_empty()),
+            ports: node.get("ports").map(|node| read_ports(reader, node)).unwrap_or_default(),
+        }
+    }
+
     /// Returns the named port, or an error message and hint.
     pub(crate) fn port(&self, name: &str) -> Result<&Port, (String, String)> {
         let names = || self.ports.iter().map(|declared| declared.port.name.as_str());
@@ -131,6 +156,28 @@ pub(crate) fn check_declared<'n>(
     Err((message, labeled_list(&format!("the {noun}s are"), declared)))
 }
 
+const NETWORKS: [(&str, NetworkMode); 3] =
+    [("host", NetworkMode::Host), ("none", NetworkMode::None), ("private", NetworkMode::Private)];
+const RESTARTS: [(&str, RestartWhen); 3] = [
+    ("always", RestartWhen::Always),
+    ("never", RestartWhen::Never),
+    ("on-failure", RestartWhen::OnFailure),
+];
+
+fn read_isolation(reader: &ManifestReader<'_>, service: &TomlNode) -> Isolation {
+    if service.get("image").is_some() || service.get("build").is_some_and(is_image_build) {
+        return Isolation::Image;
+    }
+    let Some(node) = service.get("isolate") else { return Isolation::Process };
+    let choices = [("none", Isolation::Process), ("sandbox", Isolation::Sandbox)];
+    reader.choice(node, &choices).unwrap_or(Isolation::Sandbox)
+}
+
+/// Returns whether a `build` describes an image instead of a command.
+pub(crate) fn is_image_build(build: &TomlNode) -> bool {
+    ["context", "dockerfile", "inline"].iter().any(|key| build.get(key).is_some())
+}
+
 fn read_kind(reader: &ManifestReader<'_>, node: &TomlNode) -> Kind {
     let Some(text) = reader.string(node) else { return Kind::Service };
     match text.as_str() {
@@ -147,18 +194,19 @@ fn read_kind(reader: &ManifestReader<'_>, node: &TomlNode) -> Kind {
 
 const KIND_HELP: &str = "\"service\" runs until stopped, \"task\" runs to completion";
 
-/// Reports ports with the same fixed number, which would conflict on one machine.
+/// Reports ports with the same fixed number, which would conflict in one network namespace.
 pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestOutline<'_>) {
     let mut ports: Vec<_> = outline
         .services
         .values()
-        .flat_map(|service| service.ports.iter().map(|declared| (service.name, declared)))
+        .flat_map(|service| service.ports.iter().map(move |declared| (service, declared)))
         .collect();
     ports.sort_by_key(|(_, declared)| declared.node.span.start);
-    let mut port_owners: BTreeMap<u16, (&str, &str)> = BTreeMap::new();
+    let mut port_owners: BTreeMap<_, (&str, &str)> = BTreeMap::new();
     for (service, declared) in ports {
         let Some(number) = declared.port.number else { continue };
-        if let Some((first_service, first_port)) = port_owners.get(&number) {
+        let namespace = (service.network != NetworkMode::Host).then_some(service.name);
+        if let Some((first_service, first_port)) = port_owners.get(&(namespace, number)) {
             let message = format!(
                 "port {number} is already used by port {first_port:?} of service \
                  {first_service:?}"
@@ -166,6 +214,37 @@ pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestO
             let help = "give one of them another number or \"auto\"";
             reader.report_help(declared.node, message, help);
         }
-        port_owners.entry(number).or_insert((service, &declared.port.name));
+        port_owners.entry((namespace, number)).or_insert((service.name, &declared.port.name));
     }
+}
+
+/// Reports published addresses that overlap each other or a fixed port on the host.
+pub(crate) fn check_published_ports(reader: &ManifestReader<'_>, outline: &ManifestOutline<'_>) {
+    let ports = || {
+        outline
+            .services
+            .values()
+            .flat_map(|service| service.ports.iter().map(move |declared| (service, declared)))
+    };
+    let mut published: Vec<(SocketAddr, &str)> = Vec::new();
+    for (service, declared) in ports() {
+        for &address in &declared.port.publish {
+            let listener = ports().find(|(other, declared)| {
+                other.network == NetworkMode::Host && declared.port.number == Some(address.port())
+            });
+            let publisher = published.iter().find(|(other, _)| overlap(address, *other));
+            let owner = listener.map(|(other, _)| other.name).or(publisher.map(|(_, name)| *name));
+            if let Some(owner) = owner {
+                let message = format!("cannot publish {address}: service {owner:?} uses that port");
+                let node = declared.node.get("publish").unwrap_or(declared.node);
+                reader.report_help(node, message, "publish another port");
+            }
+            published.push((address, service.name));
+        }
+    }
+}
+
+fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    let has_wildcard = a.ip().is_unspecified() || b.ip().is_unspecified();
+    a == b || a.port() == b.port() && a.is_ipv4() == b.is_ipv4() && has_wildcard
 }

@@ -10,10 +10,11 @@ use synod_toml::{NodeValue, TomlEntry, TomlNode, TomlProblem};
 
 use crate::ManifestOptions;
 use crate::config::{CONFIG_SOURCES, ConfigScope};
+use crate::container::check_exclusive_volumes;
 use crate::data::check_data_dirs_disjoint;
 use crate::name::read_app_name;
 use crate::need::check_cycles;
-use crate::outline::{ManifestOutline, check_fixed_ports};
+use crate::outline::{ManifestOutline, check_fixed_ports, check_published_ports};
 use crate::policy::{check_shared_policy, remove_replaced_jwt_keys};
 use crate::reader::{ManifestReader, PROBLEMS_MAX, labeled_list, sort_and_dedup};
 use crate::reference::ServiceScope;
@@ -315,6 +316,8 @@ fn read_top_level_tables(
     }
     check_cycles(reader, &edges);
     check_fixed_ports(reader, &outline);
+    check_published_ports(reader, &outline);
+    check_exclusive_volumes(reader, service_entries, &services);
     check_data_dirs_disjoint(reader, service_entries, &services);
 
     let routes: Vec<_> = route_entries

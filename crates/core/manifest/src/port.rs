@@ -1,15 +1,17 @@
 //! `service.ports`: names, numbers and protocols.
 
+use std::net::{Ipv4Addr, SocketAddr};
+
 use synod_spec::{Port, Protocol};
 use synod_text::did_you_mean;
 use synod_toml::{NodeValue, TomlNode};
 
 use crate::name::check_name;
-use crate::reader::ManifestReader;
+use crate::reader::{ManifestReader, one_or_many};
 use crate::section::{ManifestSection, SectionKeys, open_map};
 
 pub(crate) const PORT_KEYS: SectionKeys =
-    SectionKeys { supported: &["port", "proto"], planned: &[] };
+    SectionKeys { supported: &["port", "proto", "publish"], planned: &[] };
 
 /// A port and its declaration.
 pub(crate) struct OutlinePort<'a> {
@@ -25,7 +27,9 @@ pub(crate) fn read_ports<'a>(
     for entry in open_map(reader, node).unwrap_or_default() {
         check_name(reader, entry, "port");
         let (number, protocol) = read_port(reader, &entry.node);
-        let port = Port { name: entry.key.clone(), number, protocol, publish: Vec::new() };
+        let publish = entry.node.get("publish").map(one_or_many).unwrap_or_default();
+        let publish = publish.iter().filter_map(|node| read_published(reader, node)).collect();
+        let port = Port { name: entry.key.clone(), number, protocol, publish };
         ports.push(OutlinePort { port, node: &entry.node });
     }
     ports
@@ -64,6 +68,20 @@ fn read_number(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<u16> {
             None
         }
     }
+}
+
+/// Reads `"ADDRESS:PORT"`, or a port on loopback.
+fn read_published(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<SocketAddr> {
+    let on_loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    if node.as_str().is_none() {
+        return reader.short_integer(node, 1..=u16::MAX).map(on_loopback);
+    }
+    reader.parsed(node, |text| {
+        let address = text.parse().ok().or_else(|| text.parse().ok().map(on_loopback));
+        address.filter(|address| address.port() > 0).ok_or_else(|| {
+            format!("must be a port or an address such as \"0.0.0.0:8080\", found {text:?}")
+        })
+    })
 }
 
 fn read_protocol(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Protocol> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use synod_spec::resolve_path;
-use synod_text::{did_you_mean, format_duration, parse_duration};
+use synod_text::{did_you_mean, format_duration, format_size, parse_duration, parse_size};
 use synod_toml::{NodeValue, SourceFile, TomlEntry, TomlNode, TomlProblem};
 
 use crate::interpolation::{TextPiece, split_references};
@@ -225,6 +225,34 @@ impl<'a> ManifestReader<'a> {
     pub(crate) fn short_integer(&self, node: &TomlNode, range: RangeInclusive<u16>) -> Option<u16> {
         let (min, max) = range.into_inner();
         self.integer(node, min.into()..=max.into())?.try_into().ok()
+    }
+
+    /// Reads one of the words in `choices`, and returns its value.
+    pub(crate) fn choice<T: Copy>(&self, node: &TomlNode, choices: &[(&str, T)]) -> Option<T> {
+        let text = self.string(node)?;
+        let chosen = choices.iter().find(|(word, _)| *word == text);
+        if chosen.is_none() {
+            let words = || choices.iter().map(|(word, _)| *word);
+            let message = format!("unknown value {text:?}{}", did_you_mean(&text, words()));
+            self.report_help(node, message, labeled_list("the values are", words()));
+        }
+        chosen.map(|(_, value)| *value)
+    }
+
+    /// Reads a size of at least `min` bytes.
+    pub(crate) fn size(&self, node: &TomlNode, min: u64) -> Option<u64> {
+        let text = self.string(node)?;
+        let message = match parse_size(&text) {
+            Some(size) if size >= min => return Some(size),
+            Some(_) => format!("must be at least {}, found {text}", format_size(min)),
+            None => format!("{text:?} is not a size"),
+        };
+        self.report_help(
+            node,
+            message,
+            r#"a whole number with a unit, such as "512MiB" or "2GiB""#,
+        );
+        None
     }
 
     /// Reads a duration string within `range`.

@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 use synod_spec::{App, SagaSpec};
 use synod_toml::{NodeValue, TomlEntry, TomlNode, TomlProblem, join_key};
 
-use crate::outline::{ManifestOutline, OutlineService};
+use crate::outline::{Isolation, ManifestOutline, OutlineService};
 use crate::port::OutlinePort;
 use crate::reader::ManifestReader;
 use crate::saga::{nesting_error, read_saga_table};
@@ -39,6 +39,9 @@ fn outline<'a>(app: &'a App, placeholder: &'a TomlNode) -> ManifestOutline<'a> {
         (
             name,
             OutlineService {
+                isolation: Isolation::Process,
+                network: service.network(),
+                restart_when: service.restart.when,
                 name,
                 kind: service.kind,
                 has_files: !service.files.is_empty(),

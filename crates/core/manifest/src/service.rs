@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use synod_shell::{SplitWordsError, is_assignment, split_words};
-use synod_spec::{
-    Kind, Port, Protocol, Reload, Resources, Service, Template, TemplateSegment, resolve_path,
-};
+use synod_spec::{Artifact, Kind, NetworkMode, Port, Protocol, Reload, Service, resolve_path};
 use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
+use crate::command::{RUN_HELP, read_env, read_run, read_words};
+use crate::container::read_container;
 use crate::data::read_data;
 use crate::defaults;
 use crate::files::{read_files, read_reload};
@@ -16,55 +15,71 @@ use crate::health::read_health;
 use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::name::check_name;
 use crate::need::{DependencyEdge, read_needs};
+use crate::outline::{Isolation, is_image_build};
 use crate::reader::ManifestReader;
 use crate::reference::ServiceScope;
 use crate::resilience::{RESILIENCE_KEYS, read_resilience};
-use crate::section::{ManifestSection, SectionKeys, open_map};
+use crate::resources::read_resources;
+use crate::section::{ManifestSection, SectionKeys};
 use crate::update::read_update;
-use crate::vars::read_scalar;
 
 pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
     supported: &[
+        "aliases",
+        "artifact",
         "balance",
         "breaker",
         "build",
+        "cap_add",
+        "cap_drop",
         "data",
         "deadline",
         "dir",
+        "discovery_env",
+        "entrypoint",
         "env",
         "env_file",
         "files",
         "health",
+        "hostname",
+        "hosts",
+        "image",
+        "init",
         "instances",
+        "isolate",
         "kind",
         "needs",
+        "network",
+        "platform",
         "ports",
+        "read_only",
         "reload",
+        "resources",
         "restart",
         "retry",
         "run",
+        "shm_size",
         "stdin",
         "stop",
+        "ulimits",
         "update",
         "user",
+        "volumes",
         "watch",
+        "workdir",
     ],
     planned: &[
         "args",
         "ignore",
-        "image",
-        "isolate",
         "lost_after",
         "mesh",
         "overlap",
         "place",
         "pull",
-        "resources",
         "schedule",
         "singleton",
         "timezone",
         "url",
-        "volumes",
     ],
 };
 
@@ -82,15 +97,23 @@ pub(crate) fn read_service<'a>(
     let name_is_valid = check_name(reader, entry, "service");
     let section = ManifestSection::open(reader, &entry.node, &SERVICE_KEYS)?;
     let kind = scope.service.kind;
+    let has_image = scope.service.isolation == Isolation::Image;
 
     let run = match section.get("run") {
+        // The words may be arguments of the image's entry point.
+        Some(node) if has_image => read_words(scope, node),
+        None if has_image => Some(Vec::new()),
         Some(node) => read_run(scope, node),
-        // These planned keys replace `run`, and have already been reported.
-        None if section.contains_any(&["image", "url"]) => None,
+        // This planned key replaces `run`, and has already been reported.
+        None if section.contains_any(&["url"]) => None,
         None => section.require("run", RUN_HELP).and(None),
     };
     let dir = section.get("dir").map_or(Some(base.to_owned()), |node| read_dir(scope, node, base));
-    let build = section.get("build").map(|node| read_build(reader, node));
+    let build = section.get("build").filter(|node| !is_image_build(node));
+    let build = build.map(|node| read_build(reader, node));
+    let container = read_container(scope, &entry.node, &section, base);
+    let artifact = section.get("artifact").and_then(|node| reader.path(node, base));
+    let resources = section.get("resources").and_then(|node| read_resources(reader, node));
     let instances = section
         .get("instances")
         .map_or(Some(defaults::INSTANCES), |node| read_instances(scope, node));
@@ -121,7 +144,7 @@ pub(crate) fn read_service<'a>(
     };
     let env_files = paths("env_file", base);
     let watch = paths("watch", dir.as_deref().unwrap_or(base));
-    let user = section.get("user").map(|node| read_user(reader, node));
+    let user = section.get("user").map(|node| read_user(scope, node));
     let close_stdin =
         section.get("stdin").map_or(Some(false), |node| read_stdin(reader, node, kind));
     let health = match section.get("health") {
@@ -129,7 +152,7 @@ pub(crate) fn read_service<'a>(
         None => Some(defaults::health(scope.service)),
     };
     let restart = match section.get("restart") {
-        Some(node) => read_restart(reader, node, kind),
+        Some(node) => read_restart(reader, node, scope.service),
         None => Some(defaults::restart(kind)),
     };
     let stop = match section.get("stop") {
@@ -162,9 +185,9 @@ pub(crate) fn read_service<'a>(
         restart: restart?,
         stop: stop?,
         update_order: None,
-        container: None,
-        artifact: None,
-        resources: Resources::default(),
+        container,
+        artifact: artifact.map(|path| Artifact { path, digest: None }),
+        resources: resources.unwrap_or_default(),
         resilience,
     };
     if let Some(node) = section.get("update") {
@@ -181,59 +204,6 @@ fn check_resilience_applies(scope: ServiceScope<'_>, node: &TomlNode) {
         }
     }
 }
-
-const RUN_HELP: &str =
-    "the program and its arguments: run = \"./server --fast\" or run = [\"./server\", \"--fast\"]";
-
-fn read_run(scope: ServiceScope<'_>, node: &TomlNode) -> Option<Vec<Template>> {
-    let reader = scope.reader;
-    let words: Option<Vec<Template>> = match &node.value {
-        NodeValue::Array(nodes) => {
-            let read = |node: &TomlNode| match &node.value {
-                NodeValue::String(text) => scope.template(node, text),
-                _ => reader.string(node).map(|text| Template::literal(&text)),
-            };
-            let words: Vec<_> = nodes.iter().map(read).collect();
-            words.into_iter().collect()
-        }
-        NodeValue::String(text) => match split_words(text) {
-            Ok(words) => words.iter().map(|word| scope.template(node, word)).collect(),
-            Err(error) => {
-                let help = match error {
-                    SplitWordsError::Operator(_) => SHELL_HELP,
-                    SplitWordsError::OpenQuote(_) | SplitWordsError::TrailingBackslash => RUN_HELP,
-                };
-                reader.report_help(node, error.to_string(), help);
-                None
-            }
-        },
-        _ => {
-            let message = format!("must be a string or a list, found {}", node.kind());
-            reader.report_help(node, message, RUN_HELP);
-            None
-        }
-    };
-    let words = words?;
-    let mut segments = words.iter().flat_map(|word| &word.segments);
-    if let Some(secret) = segments.find(|part| matches!(part, TemplateSegment::Secret { .. })) {
-        let message = format!("{secret} cannot be an argument, which every user can see");
-        reader.report_help(node, message, "pass the secret in env or files");
-        return None;
-    }
-    if let Some(name) = variable_before_program(&words) {
-        let message = format!("{name}=... is not a program: variable assignments need a shell");
-        reader.report_help(node, message, format!("move it to env: env = {{ {name} = \"...\" }}"));
-        return None;
-    }
-    if words.first().is_none_or(|program| program.segments.is_empty()) {
-        reader.report_help(node, "the program is empty", RUN_HELP);
-        return None;
-    }
-    Some(words)
-}
-
-const SHELL_HELP: &str =
-    "for a shell write run = [\"sh\", \"-c\", \"...\"]; quote the word to pass it literally";
 
 fn read_dir(scope: ServiceScope<'_>, node: &TomlNode, base: &Path) -> Option<PathBuf> {
     let dir = scope.reader.string(node)?;
@@ -259,10 +229,14 @@ fn read_paths(reader: &ManifestReader<'_>, node: &TomlNode, base: &Path) -> Opti
     paths.into_iter().collect()
 }
 
-fn read_user(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
+fn read_user(scope: ServiceScope<'_>, node: &TomlNode) -> Option<String> {
+    let reader = scope.reader;
     let user = reader.string(node)?;
-    if user.is_empty() || user.contains([':', '/', '\0', '\n']) {
-        let help = "name a user on this machine: user = \"postgres\"";
+    let (parts_max, help) = match scope.service.isolation {
+        Isolation::Image => (2, "name a user of the image: \"postgres\" or \"1000:1000\""),
+        _ => (1, "name a user on this machine: user = \"postgres\""),
+    };
+    if user.is_empty() || user.contains(['/', '\0', '\n']) || user.split(':').count() > parts_max {
         reader.report_help(node, format!("{user:?} is not a valid user name"), help);
         return None;
     }
@@ -293,6 +267,9 @@ fn read_instances(scope: ServiceScope<'_>, node: &TomlNode) -> Option<u32> {
 }
 
 fn check_fixed_port_not_shared(scope: ServiceScope<'_>, instances: Option<u32>) {
+    if scope.service.network != NetworkMode::Host {
+        return;
+    }
     let Some(instances) = instances.filter(|instances| *instances > 1) else { return };
     for declared in &scope.service.ports {
         if let Some(number) = declared.port.number {
@@ -300,48 +277,4 @@ fn check_fixed_port_not_shared(scope: ServiceScope<'_>, instances: Option<u32>) 
             scope.reader.report_help(declared.node, message, "write \"auto\", or instances = 1");
         }
     }
-}
-
-fn read_env(
-    scope: ServiceScope<'_>,
-    node: &TomlNode,
-    reserved: &[&str],
-) -> Option<BTreeMap<String, Template>> {
-    let mut env = Some(BTreeMap::new());
-    for entry in open_map(scope.reader, node)? {
-        let valid = check_env_name(scope, entry, reserved);
-        let value = match &entry.node.value {
-            NodeValue::String(text) => scope.template(&entry.node, text),
-            _ => read_scalar(scope.reader, &entry.node).map(|text| Template::literal(&text)),
-        };
-        match (&mut env, value) {
-            (Some(env), Some(value)) if valid => {
-                env.insert(entry.key.clone(), value);
-            }
-            _ => env = None,
-        }
-    }
-    env
-}
-
-fn check_env_name(scope: ServiceScope<'_>, entry: &TomlEntry, reserved: &[&str]) -> bool {
-    let key = entry.key.as_str();
-    let message = if key.is_empty() || key.contains(['=', '\0']) {
-        format!("{key:?} is not a valid variable name")
-    } else if reserved.contains(&key) {
-        "is set by Synod for every instance".to_owned()
-    } else {
-        return true;
-    };
-    scope.reader.report_at(&entry.key_span, &entry.node.path, message, None);
-    false
-}
-
-/// Returns `NAME` if the command has the shell-only form `NAME=value program`.
-fn variable_before_program(words: &[Template]) -> Option<&str> {
-    let Some(TemplateSegment::Literal(first)) = words.first()?.segments.first() else {
-        return None;
-    };
-    let (name, _) = first.split_once('=')?;
-    (words.len() > 1 && is_assignment(first)).then_some(name)
 }

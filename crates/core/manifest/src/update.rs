@@ -54,7 +54,11 @@ fn start_first_conflict(service: &Service) -> Option<(String, &'static str)> {
         let reason = "the old instance owns the data directory until it exits";
         return Some((reason.to_owned(), "write \"stop-first\""));
     }
-    let number = service.ports.iter().find_map(|port| port.number)?;
+    if service.owns_volume() {
+        let reason = "the old instance owns its volumes until it exits";
+        return Some((reason.to_owned(), "write \"stop-first\""));
+    }
+    let number = service.fixed_host_ports().next()?;
     let reason = format!("the old instance holds port {number} until it exits");
     Some((reason, "write \"stop-first\", or \"auto\" for the port"))
 }

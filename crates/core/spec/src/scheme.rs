@@ -6,7 +6,7 @@
 
 use synod_shell::SimpleCommand;
 
-use crate::{Port, Protocol, Service};
+use crate::{ImageSource, Port, Protocol, Service};
 
 /// A scheme, the servers that use it, and common names of their ports, services and images.
 type SchemeRow = (&'static str, &'static [&'static str], &'static [&'static str]);
@@ -40,7 +40,7 @@ impl Service {
         self.infer_scheme(port).or_else(by_name).unwrap_or("tcp")
     }
 
-    /// Infers a port's scheme from its name or from the program in `run`.
+    /// Infers a port's scheme from its name, the program in `run`, or the image.
     pub fn infer_scheme(&self, port: &Port) -> Option<&'static str> {
         let by_command = |command: &SimpleCommand| {
             let program = command.program();
@@ -49,7 +49,13 @@ impl Service {
         };
         // A broker may have one port per protocol, so the port's name takes precedence.
         let row = find_by_name(&port.name).or_else(|| self.commands().iter().find_map(by_command));
-        row.map(|(scheme, ..)| *scheme)
+        row.or_else(|| find_by_name(self.image_name()?)).map(|(scheme, ..)| *scheme)
+    }
+
+    /// Returns the last part of the image's repository, such as `postgres`.
+    fn image_name(&self) -> Option<&str> {
+        let ImageSource::Reference(reference) = &self.image()?.source else { return None };
+        reference.rsplit('/').next()?.split([':', '@']).next()
     }
 }
 

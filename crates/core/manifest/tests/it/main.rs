@@ -2,6 +2,7 @@
 
 mod aliases;
 mod config;
+mod containers;
 mod expanding;
 mod parsing;
 mod problems;

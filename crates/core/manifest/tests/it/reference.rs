@@ -6,13 +6,14 @@ const REFERENCE: &str = include_str!("../../../../../docs/reference/manifest.md"
 const COMPOSE: &str = include_str!("../../../../../docs/start/compose.md");
 
 /// Each table, with the lines that it needs to be valid.
-const MINIMAL_TABLES: [(&str, &str); 17] = [
+const MINIMAL_TABLES: [(&str, &str); 18] = [
     ("", "app = \"a\"\n[service.s]\nrun = \"x\"\n"),
     ("service.s", ""),
     ("service.s.build", "command = \"x\"\n"),
     ("service.s.health", ""),
     ("service.s.health.live", "check = \"tcp\"\n"),
     ("service.s.ports.q", ""),
+    ("service.s.resources", ""),
     ("service.s.restart", ""),
     ("service.s.stop", ""),
     ("service.s.update", ""),
@@ -86,5 +87,5 @@ fn planned_keys_are_rejected() {
             keys += 1;
         }
     }
-    assert_eq!(keys, 22);
+    assert_eq!(keys, 18);
 }
