@@ -25,6 +25,7 @@ use crate::view::{PsView, format_links, instance_table};
 ///
 /// Each row shows an instance's state, age, restarts, process id and ports, then its address or the
 /// reason why it is not ready. RESTARTS counts only restarts after an instance exited by itself.
+/// Images, published ports and limits that are not enforced are listed below the table.
 #[derive(Debug, Args)]
 pub struct PsArgs {
     /// Show only these apps or services [default: all]
@@ -93,9 +94,9 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
              shows the cause; fix it or revert the last change, then run `synod up`"
         ));
     }
-    if !view.value_lines.is_empty() {
+    if !view.service_lines.is_empty() {
         lines.push(String::new());
-        lines.extend(view.value_lines.values().flatten().cloned());
+        lines.extend(view.service_lines.values().flatten().cloned());
     }
     for app in view.apps.iter().filter(|app| !app.urls.is_empty()) {
         lines.extend([String::new(), app.app.clone()]);

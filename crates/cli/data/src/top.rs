@@ -241,6 +241,8 @@ mod tests {
             cpu_us: Some(cpu_us),
             memory_bytes: Some(3 << 20),
             open_files: Some(7),
+            memory_limit_bytes: None,
+            limits_enforced: None,
         };
         ServiceUsage {
             app: "shop".into(),

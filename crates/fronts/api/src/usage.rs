@@ -54,6 +54,12 @@ pub struct InstanceUsageReport {
     pub memory_bytes: Option<u64>,
     /// Open files and sockets.
     pub open_files: Option<u64>,
+    /// The service's `resources.memory`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_limit_bytes: Option<u64>,
+    /// Whether all limits hold. Omitted unless the instance has started, and its service has limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits_enforced: Option<bool>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

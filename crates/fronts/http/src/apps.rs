@@ -67,6 +67,7 @@ pub(crate) async fn apply(
     JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
     let (request, jobs) = parse_apply(&api, body)?;
+    app_body::check_resolved(&request.params.app)?;
     Ok(Json(deploy(&api, request, &jobs).await?))
 }
 

@@ -78,7 +78,7 @@ fn labels(traffic: &RouteStats) -> [(&'static str, &str); 3] {
 
 fn write_instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
     type MetricGetter = fn(&InstanceUsageReport) -> Option<f64>;
-    let metrics: [(_, _, _, MetricGetter); 5] = [
+    let metrics: [(_, _, _, MetricGetter); 7] = [
         ("ready", "gauge", "Whether the instance accepts requests.", |instance| {
             Some(f64::from(u8::from(instance.ready)))
         }),
@@ -96,6 +96,12 @@ fn write_instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
         }),
         ("open_files", "gauge", "Open files and sockets.", |instance| {
             instance.open_files.map(|files| files as f64)
+        }),
+        ("memory_limit_bytes", "gauge", "The memory limit.", |instance| {
+            instance.memory_limit_bytes.map(|bytes| bytes as f64)
+        }),
+        ("limits_enforced", "gauge", "Whether all resource limits hold.", |instance| {
+            instance.limits_enforced.map(f64::from)
         }),
     ];
     for (suffix, kind, help, value) in metrics {

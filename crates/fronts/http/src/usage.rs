@@ -9,6 +9,7 @@ use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
 use synod_jobs::{AppReadError, InstanceReport};
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats, TrafficTotals};
 use synod_rest::{Json, Problem, ProblemKind, QueryParams};
+use synod_spec::Resources;
 
 use crate::api::AdminApi;
 
@@ -54,7 +55,11 @@ pub(crate) async fn read(
                 .for_each(|entry| sum.add(entry));
             let instances = service.instances.iter().filter(|report| is_alive(report));
             let instances = instances.map(|report| {
-                instance_usage(report, running.get(&(&*app, &*report.instance.id)).copied())
+                instance_usage(
+                    service.resources,
+                    report,
+                    running.get(&(&*app, &*report.instance.id)).copied(),
+                )
             });
             services.push(ServiceUsage {
                 requests: sum.requests(),
@@ -76,8 +81,13 @@ pub(crate) async fn read(
     })
 }
 
-fn instance_usage(report: &InstanceReport, running: Option<&InstanceUsage>) -> InstanceUsageReport {
+fn instance_usage(
+    limits: Resources,
+    report: &InstanceReport,
+    running: Option<&InstanceUsage>,
+) -> InstanceUsageReport {
     let usage = running.map(|running| running.usage);
+    let started = report.status.as_ref().filter(|status| status.started_ms.is_some());
     InstanceUsageReport {
         instance: report.instance.id.clone(),
         ready: report.status.as_ref().is_some_and(|status| status.ready),
@@ -85,6 +95,10 @@ fn instance_usage(report: &InstanceReport, running: Option<&InstanceUsage>) -> I
         cpu_us: usage.map(|usage| micros(usage.cpu)),
         memory_bytes: usage.map(|usage| usage.memory_bytes),
         open_files: usage.and_then(|usage| usage.open_files),
+        memory_limit_bytes: limits.memory,
+        limits_enforced: started
+            .filter(|_| limits != Resources::default())
+            .map(|status| status.unenforced_limits.is_empty()),
     }
 }
 

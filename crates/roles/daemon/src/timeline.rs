@@ -266,7 +266,11 @@ fn instance_events(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static s
                 add(exit.at_ms, "exited", describe(exit));
             }
             if let Some(ready_ms) = report.status.as_ref().and_then(|status| status.ready_ms) {
-                add(ready_ms, "ready", format!("is ready as {}", report.instance.id));
+                let mut text = format!("is ready as {}", report.instance.id);
+                for limit in report.status.iter().flat_map(|status| &status.unenforced_limits) {
+                    text += &format!(", but {limit}");
+                }
+                add(ready_ms, "ready", text);
             }
         }
     }
@@ -303,6 +307,10 @@ mod tests {
             previous_exit,
         };
         let service = ServiceStatus {
+            image: None,
+            digest: None,
+            resources: Default::default(),
+            restart_when: Default::default(),
             name: "web".into(),
             kind: Kind::Service,
             desired: JobState::Run,

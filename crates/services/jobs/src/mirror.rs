@@ -233,6 +233,10 @@ impl MirroredApp {
             ports: job.spec.ports.clone(),
             directories: job.directories.clone(),
             bindings: job.bindings.clone(),
+            image: job.spec.image().map(|image| image.source.to_string()),
+            digest: job.spec.digests().next().map(str::to_owned),
+            resources: job.spec.resources,
+            restart_when: job.spec.restart.when,
             restart_nonce: job.restart_nonce,
             instances: observed.iter().map(report).collect(),
         }

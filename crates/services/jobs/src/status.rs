@@ -3,7 +3,7 @@
 //! Existing fields are stable. A new field needs a default, because the command line may query an
 //! older daemon.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use synod_placement::{
     Bindings, DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, NEVER_MS,
     Phase, ServiceState,
 };
-use synod_spec::{Kind, Need, Port, Route};
+use synod_spec::{Kind, Need, Port, Resources, RestartWhen, Route};
 
 use crate::AppState;
 
@@ -96,6 +96,20 @@ pub struct ServiceStatus {
     #[serde(default, with = "crate::format", skip_serializing_if = "Bindings::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Bindings>"))]
     pub bindings: Bindings,
+    /// The image that should run, as the manifest names it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// The digest of the image or artifact that should run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// The limits of each instance.
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Resources>"))]
+    pub resources: Resources,
+    /// The exits after which a service is started again.
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<RestartWhen>"))]
+    pub restart_when: RestartWhen,
     /// Incremented by each restart, including restarts for edited files. Not serialized.
     #[serde(skip)]
     pub restart_nonce: u64,
@@ -103,8 +117,8 @@ pub struct ServiceStatus {
     pub instances: Vec<InstanceReport>,
 }
 
-fn is_default(directories: &DataDirectories) -> bool {
-    *directories == DataDirectories::default()
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// An instance and the status that its agent reported.
@@ -125,12 +139,20 @@ pub struct InstanceReport {
 }
 
 impl InstanceReport {
-    /// Returns a one-word state and its reason. `kind` is the kind of the instance's service.
+    /// Returns a one-word state and its reason.
     #[must_use]
-    pub fn state_and_reason(&self, kind: Kind) -> (&'static str, Option<String>) {
+    pub fn state_and_reason(&self, service: &ServiceStatus) -> (&'static str, Option<String>) {
+        let can_finish = service.kind == Kind::Task || service.restart_when != RestartWhen::Always;
         let InstanceReport { instance, status } = self;
         let Some(status) = status else {
             return match instance.desired {
+                Desired::Hold
+                    if service.kind == Kind::Service && instance.not_before_ms == NEVER_MS =>
+                {
+                    let cause = instance.previous_exit.iter().map(|exit| exit.cause.to_string());
+                    let reasons: Vec<_> = cause.chain(instance.wait_reasons.clone()).collect();
+                    ("failed", Some(reasons.join("; ")))
+                }
                 Desired::Hold => ("waiting", Some(instance.wait_reasons.join("; "))),
                 Desired::Run => ("starting", None),
                 Desired::Stop => ("stopping", None),
@@ -141,7 +163,7 @@ impl InstanceReport {
         match status.phase {
             Phase::Starting => ("starting", status.reason.clone()),
             Phase::Running if status.ready => ("ready", None),
-            Phase::Running if kind == Kind::Task => ("running", None),
+            Phase::Running if service.kind == Kind::Task => ("running", None),
             Phase::Running if status.standby_address.is_some() => {
                 ("standby", status.reason.clone())
             }
@@ -150,9 +172,7 @@ impl InstanceReport {
             Phase::Draining => ("draining", status.reason.clone()),
             Phase::Stopping => ("stopping", status.reason.clone()),
             Phase::Exited if exit.is_some_and(|exit| exit.failure) => ("failed", cause),
-            Phase::Exited if kind == Kind::Task && instance.desired == Desired::Run => {
-                ("done", None)
-            }
+            Phase::Exited if can_finish && instance.desired == Desired::Run => ("done", None),
             Phase::Exited => ("exited", cause),
         }
     }
@@ -174,6 +194,14 @@ impl ServiceStatus {
             };
             has_failed && (failures >= FAILURES_MAX || not_before_ms == NEVER_MS)
         })
+    }
+
+    /// Returns the distinct messages about limits that running instances do not have.
+    #[must_use]
+    pub fn unenforced_limits(&self) -> BTreeSet<&String> {
+        let statuses = self.instances.iter().flat_map(|report| &report.status);
+        let running = statuses.filter(|status| status.exit.is_none());
+        running.flat_map(|status| &status.unenforced_limits).collect()
     }
 
     /// Returns the live instances of the current version that do not have the service's

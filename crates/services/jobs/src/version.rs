@@ -217,6 +217,33 @@ mod tests {
 
     use super::*;
 
+    fn container(from: &str, to: &str, digest: &str) -> Service {
+        let text = "app = 'a'\n[service.db]\nimage = 'pg:17'\nvolumes.rows = '/rows'\n\
+                    resources.pids = 9\nports.sql = { port = 1, publish = 80 }";
+        let app = parse(&text.replace(from, to), Path::new("/app.toml"), &Default::default());
+        let mut service = app.unwrap().services.remove("db").unwrap();
+        service.image_mut().unwrap().digest = Some(digest.to_owned());
+        service
+    }
+
+    #[test]
+    fn image_counts_by_digest_and_publish_does_not_count() {
+        let old = container("", "", "a");
+        let version = |spec: &Service| version(spec, None, None).unwrap();
+        for (from, to, digest, field, restarts) in [
+            ("", "", "b", "image", true),
+            ("pg:17", "pg:latest", "a", "image", false),
+            ("80", "81", "a", "publish", false),
+            ("port = 1", "port = 2", "a", "ports", true),
+            ("/rows", "/other", "a", "volumes", true),
+            ("9", "10", "a", "resources", true),
+        ] {
+            let new = container(from, to, digest);
+            assert_eq!(changed_fields(&old, &new), [field]);
+            assert_eq!(version(&old) != version(&new), restarts, "{field}");
+        }
+    }
+
     /// The expected versions come from release 50ea954. Changing one restarts every instance after
     /// an upgrade.
     #[test]

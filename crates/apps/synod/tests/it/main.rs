@@ -53,6 +53,7 @@ mod releases;
 mod reloading;
 mod repeated_restores;
 mod resources;
+mod restart_policy;
 mod restored;
 mod routing;
 mod saga_recovery;

@@ -1,6 +1,7 @@
 //! The rows of `ps`. Their JSON field names are an interface: programs read them.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use jiff::Timestamp;
@@ -24,9 +25,9 @@ pub(crate) struct PsView {
     pub(crate) instances: Vec<InstanceRow>,
     /// Objects that the gateway has rejected.
     pub(crate) rejected: Vec<RejectedObject>,
-    /// Lines about configurations and secrets, by app and service.
+    /// Lines about images, published ports, limits, configurations and secrets, by app and service.
     #[serde(skip)]
-    pub(crate) value_lines: BTreeMap<(String, String), Vec<String>>,
+    pub(crate) service_lines: BTreeMap<(String, String), Vec<String>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -76,6 +77,14 @@ pub(crate) struct InstanceRow {
     pub(crate) behind: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reload_error: Option<String>,
+    /// The image, unless the instance is of an earlier version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) image: Option<String>,
+    /// The host addresses of each published port.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) published: BTreeMap<String, Vec<SocketAddr>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unenforced_limits: Vec<String>,
     /// Whether the instance has exited on request and its record is about to be removed.
     #[serde(skip)]
     pub(crate) is_gone: bool,
@@ -98,7 +107,7 @@ impl PsView {
     /// Keeps the services for which `is_selected(app, service)` holds.
     pub(crate) fn retain(&mut self, is_selected: impl Fn(&str, &str) -> bool) {
         self.services.retain(|job| is_selected(&job.app, &job.service));
-        self.value_lines.retain(|(app, service), _| is_selected(app, service));
+        self.service_lines.retain(|(app, service), _| is_selected(app, service));
         self.instances.retain(|row| is_selected(&row.app, &row.service));
     }
 
@@ -109,13 +118,13 @@ impl PsView {
                 .iter()
                 .flat_map(|app| app.services.iter().map(|service| service.summary.clone()))
                 .collect(),
-            value_lines: apps
+            service_lines: apps
                 .iter()
                 .flat_map(|app| &app.services)
-                .filter(|service| !service.bindings.is_empty())
                 .map(|service| {
-                    ((service.summary.app.clone(), service.name.clone()), value_lines(service))
+                    ((service.summary.app.clone(), service.name.clone()), service_lines(service))
                 })
+                .filter(|(_, lines)| !lines.is_empty())
                 .collect(),
             rejected: health.rejected,
             gateway_port: Some(gateway_port),
@@ -126,6 +135,29 @@ impl PsView {
                 .collect(),
         }
     }
+}
+
+/// Describes what all instances of a service have in common. Plain services have no lines.
+fn service_lines(service: &ServiceStatus) -> Vec<String> {
+    let name = format!("{}/{}", service.summary.app, service.name);
+    let mut facts = Vec::new();
+    if let Some(digest) = &service.digest {
+        let program = service.image.as_deref().unwrap_or("an artifact");
+        facts.push(format!("runs {program} ({:.12})", digest.trim_start_matches("sha256:")));
+    }
+    for port in &service.ports {
+        facts.extend(
+            port.publish.iter().map(|address| format!("publishes {} at {address}", port.name)),
+        );
+    }
+    let facts = (!facts.is_empty()).then(|| format!("{name} {}", facts.join(", ")));
+    let limits = service.unenforced_limits().into_iter().map(|text| format!("{name}: {text}"));
+    let mut lines: Vec<String> =
+        facts.into_iter().chain(limits).map(|line| printable(&line, false).to_string()).collect();
+    if !service.bindings.is_empty() {
+        lines.extend(value_lines(service));
+    }
+    lines
 }
 
 /// Describes the versions that a service should have, and its instances that are behind.
@@ -199,15 +231,19 @@ impl InstanceRow {
             bindings: Bindings::default(),
             behind: false,
             reload_error: None,
+            image: None,
+            published: BTreeMap::new(),
+            unenforced_limits: Vec::new(),
             is_gone: false,
         }
     }
 
     fn new(app: &str, service: &ServiceStatus, report: &InstanceReport, gateway_port: u16) -> Self {
         let InstanceReport { instance, status } = report;
-        let (state, reason) = report.state_and_reason(service.kind);
+        let (state, reason) = report.state_and_reason(service);
         let has_http_port =
             service.ports.iter().any(|port| port.protocol != synod_spec::Protocol::Tcp);
+        let published = service.ports.iter().filter(|port| !port.publish.is_empty());
         let name = &service.name;
         let started_ms = status.as_ref().and_then(|status| status.started_ms);
         Self {
@@ -233,6 +269,12 @@ impl InstanceRow {
             behind: !service.bindings.is_empty()
                 && service.instances_behind().any(|status| status.id == instance.id),
             reload_error: status.as_ref().and_then(|status| status.reload_error.clone()),
+            image: service.image.clone().filter(|_| instance.version == service.version),
+            published: published.map(|port| (port.name.clone(), port.publish.clone())).collect(),
+            unenforced_limits: status
+                .iter()
+                .flat_map(|status| status.unenforced_limits.clone())
+                .collect(),
             is_gone: state == "exited" && instance.desired == Desired::Stop,
         }
     }
@@ -303,6 +345,9 @@ impl InstanceRow {
             bindings: Bindings::default(),
             behind: false,
             reload_error: None,
+            image: None,
+            published: BTreeMap::new(),
+            unenforced_limits: Vec::new(),
             is_gone: false,
         }
     }

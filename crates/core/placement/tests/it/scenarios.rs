@@ -1,7 +1,7 @@
 //! User-visible behaviour: wait reasons, backoff and summaries.
 
 use synod_placement::{Desired, JobSummary, Phase, ServiceState};
-use synod_spec::{Kind, Need, NeedCondition};
+use synod_spec::{Kind, Need, NeedCondition, RestartWhen};
 
 use crate::model::{BACKOFF_MIN_MS, JobModel, MAX_DOWNTIME_MS, RESET_MS, SimulatedExit, job};
 
@@ -248,4 +248,44 @@ fn instance_is_starting_until_first_ready() {
     assert_eq!(model.summary().state, ServiceState::Ready);
     model.statuses.get_mut(&id).unwrap().ready = false;
     assert_eq!(model.summary().state, ServiceState::Unready);
+}
+
+#[test]
+fn restart_policy_decides_what_follows_an_exit() {
+    use RestartWhen::{Always, Never, OnFailure};
+    use SimulatedExit::{Failed, Lost, Success, Unobserved};
+    for (when, exits, expected) in [
+        (Always, &[Success][..], ServiceState::Starting),
+        (Never, &[Success], ServiceState::Done),
+        (Never, &[Failed], ServiceState::Failed),
+        (Never, &[Lost, Unobserved, Lost], ServiceState::Starting),
+        (OnFailure, &[Failed, Success], ServiceState::Done),
+        (OnFailure, &[Failed, Failed], ServiceState::Failed),
+    ] {
+        let mut model = JobModel::new(job(Kind::Service, 1, None));
+        model.job.spec.restart.when = when;
+        model.job.spec.restart.tries = (when == OnFailure).then_some(2);
+        model.step();
+        for exit in exits {
+            exit_after(&mut model, 10, *exit);
+            model.now_ms += RESET_MS;
+            model.step();
+        }
+        assert_eq!(model.summary().state, expected, "{when:?} {exits:?}");
+        model.job.restart_nonce += 1;
+        model.settle();
+        assert_eq!(model.summary().state, ServiceState::Ready, "{when:?} {exits:?}");
+    }
+}
+
+#[test]
+fn service_that_exits_cleanly_in_a_reboot_is_not_done() {
+    let mut model = JobModel::new(job(Kind::Service, 1, None));
+    model.job.spec.restart.when = RestartWhen::Never;
+    model.settle();
+    let id = only_instance(&model);
+    model.step_agent(&id, Some(SimulatedExit::Unobserved));
+    model.statuses.get_mut(&id).unwrap().exit.as_mut().unwrap().failure = false;
+    model.settle();
+    assert_eq!(model.summary().state, ServiceState::Ready);
 }

@@ -219,7 +219,15 @@ fn addresses(
         url: speaks_http(service, port).then(|| url.clone()),
         name: port.clone(),
     });
-    gateway_link.into_iter().chain(ports).collect()
+    let published = service.ports.iter().flat_map(|port| {
+        port.publish.iter().map(|address| AddressLink {
+            name: format!("{} published at", port.name),
+            text: address.to_string(),
+            url: (port.protocol == Protocol::Http && !address.ip().is_unspecified())
+                .then(|| format!("http://{address}")),
+        })
+    });
+    gateway_link.into_iter().chain(ports).chain(published).collect()
 }
 
 fn speaks_http(service: &ServiceStatus, name: &str) -> bool {
@@ -250,12 +258,15 @@ async fn instances(
 impl InstanceRow {
     fn new(service: &ServiceStatus, report: &InstanceReport, memory: Option<&u64>) -> Self {
         let InstanceReport { instance, status } = report;
-        let (label, reason) = report.state_and_reason(service.kind);
+        let (label, reason) = report.state_and_reason(service);
         let running = status.as_ref().filter(|status| status.exit.is_none());
+        let is_on_host = running.is_some_and(|status| !status.has_private_ports);
+        let unenforced = running.and_then(|status| status.unenforced_limits.first().cloned());
         let port = |(name, port): (&String, &u16)| AddressLink {
             name: name.clone(),
             text: format!(":{port}"),
-            url: speaks_http(service, name).then(|| format!("http://127.0.0.1:{port}")),
+            url: (is_on_host && speaks_http(service, name))
+                .then(|| format!("http://127.0.0.1:{port}")),
         };
         let previous = instance.previous_exit.as_ref().filter(|exit| exit.failure);
         let previous = previous.map(|exit| {
@@ -265,7 +276,7 @@ impl InstanceRow {
             id: instance.id.clone(),
             service: service.name.clone(),
             badge: StatusLabel::new(label),
-            reason: reason.or(previous).unwrap_or_default(),
+            reason: reason.or(unenforced).or(previous).unwrap_or_default(),
             node: instance.node.clone().unwrap_or_default(),
             pid: running
                 .and_then(|status| status.pid)

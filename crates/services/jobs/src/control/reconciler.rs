@@ -391,7 +391,7 @@ fn stopping_dependents(state: &MirroredApp, service: &str) -> Vec<String> {
     waits_for.map(str::to_owned).collect()
 }
 
-/// Whether a task that `spec` needs waits for a directory that the instances of `spec` own.
+/// Whether a task that `spec` needs waits for a directory or volume that the instances of `spec` own.
 fn task_needs_data(
     state: &MirroredApp,
     spec: &Service,
@@ -403,6 +403,9 @@ fn task_needs_data(
             && summary.state == ServiceState::Starting
             && task.is_some_and(|task| {
                 task.directories().any(|task_dir| spec.directories().any(|dir| dir == task_dir))
+                    || task
+                        .exclusive_volumes()
+                        .any(|volume| spec.exclusive_volumes().any(|own| own == volume))
             })
     })
 }

@@ -79,3 +79,56 @@ fields!(Resources {} optional {
     cpu_millis: Option<u32>,
     pids: Option<u32>,
 });
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use synod_spec::App;
+
+    use crate::format::{HasRepr, required_format};
+
+    fn parse(text: &str) -> App {
+        synod_manifest::parse(text, "/app.toml".as_ref(), &Default::default()).unwrap()
+    }
+
+    #[test]
+    fn stored_form_is_stable() {
+        let app = parse(include_str!("../../../../core/manifest/testdata/containers.toml"));
+        let stored = json!(app.to_repr());
+        let db = &stored["services"]["db"];
+        let image = json!({
+            "source": { "reference": "postgres:17" },
+            "digest": null,
+            "inherits_health": true,
+            "inherits_stop_signal": true,
+        });
+        let volume = json!({ "volume": { "name": "pgdata", "shared": false } });
+        let mounts = json!([{ "source": volume, "target": "/data" }]);
+        assert_eq!(
+            db["container"],
+            json!({ "network": "private", "image": image, "mounts": mounts })
+        );
+        assert_eq!(db["resources"], json!({ "memory": 1 << 30, "cpu_millis": 1500 }));
+        assert_eq!(db["ports"][0]["publish"], json!(["127.0.0.1:5432"]));
+        assert_eq!(App::from_repr(serde_json::from_value(stored).unwrap()), app);
+    }
+
+    #[test]
+    fn each_new_key_needs_format_6() {
+        let format =
+            |line| required_format(&parse(&format!("app = 'a'\n[service.s]\nrun = 'x'\n{line}")));
+        assert_eq!(format("restart.when = 'always'"), 1);
+        for line in [
+            "artifact = 'dist'",
+            "health.live = ['true']",
+            "image = 'x'",
+            "isolate = 'sandbox'",
+            "ports.http.publish = 80",
+            "resources.pids = 9",
+            "restart.when = 'never'",
+            "stop.signal = 'PWR'",
+        ] {
+            assert_eq!(format(line), 6, "{line}");
+        }
+    }
+}

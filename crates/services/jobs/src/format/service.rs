@@ -85,10 +85,13 @@ pub(super) fn required_format(service: &Service) -> u32 {
 }
 
 fn needs_format_6(service: &Service) -> bool {
+    const EARLIER_SIGNALS: [&str; 9] =
+        ["ABRT", "ALRM", "HUP", "INT", "KILL", "QUIT", "TERM", "USR1", "USR2"];
     let Health { ready, live, start } = &service.health;
     let mut probes = [ready, live, start].into_iter().flatten();
     service.container.is_some()
         || service.artifact.is_some()
+        || !EARLIER_SIGNALS.contains(&service.stop.signal.as_str())
         || service.resources != Resources::default()
         || service.restart.when != RestartWhen::Always
         || service.ports.iter().any(|port| !port.publish.is_empty())

@@ -138,7 +138,12 @@ fn rebuild_blocker(app: &App, job: &Job) -> Option<String> {
              1`"
         ));
     }
-    if let Some(port) = spec.ports.iter().find_map(|port| port.number) {
+    if spec.owns_volume() {
+        return Some(
+            "two instances cannot both own its volumes; keep its files in `data`".to_owned(),
+        );
+    }
+    if let Some(port) = spec.fixed_host_ports().next() {
         return Some(format!("two instances cannot both have port {port}; write \"auto\" for it"));
     }
     let mut tasks = app.services.values().filter(|other| other.kind == Kind::Task);
