@@ -18,11 +18,11 @@ use crate::caller_env;
 use crate::restart::current_digests;
 use crate::up::watch_app;
 
-/// Restore the manifest and the configurations of an earlier release of a running app.
+/// Restore the manifest, configurations, images and artifacts of an earlier release of a running app.
 ///
 /// The rollback is a new release, and replaces only the services that differ. It keeps the current
-/// secrets, data and environment. It changes no file, so it cannot bring back earlier programs, and
-/// the next `synod up` applies the manifest file again.
+/// secrets, data and environment. It changes no file, so it cannot bring back programs that run
+/// from the project's directory, and the next `synod up` applies the manifest file again.
 #[derive(Debug, Args)]
 pub struct RollbackArgs {
     /// The release, from `synod release ls` [default: the one before the last change, not counting

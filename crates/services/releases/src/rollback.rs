@@ -60,7 +60,10 @@ pub fn not_restored(
     };
     let mut lines = Vec::new();
     let changed = changed_programs(&target.manifest, current, on_disk);
-    if let Some(names) = services(&|service| changed.contains(&service.name)) {
+    let runs_from_disk = |service: &Service| service.digests().next().is_none();
+    if let Some(names) =
+        services(&|service| runs_from_disk(service) && changed.contains(&service.name))
+    {
         lines.push(format!(
             "the program files or builds of {names}: they have changed since release {number}, and \
              new instances run them as they are now; restore them, and run `synod restart`"
@@ -72,6 +75,9 @@ pub fn not_restored(
         ));
     }
     lines.extend(kept_versions(target, newest));
+    if let Some(names) = services(&|service| !service.mounts().is_empty()) {
+        lines.push(format!("the volumes and mounted files of {names}: they stay as they are"));
+    }
     lines.push(match services(&|service| service.data.is_some()) {
         Some(names) => {
             format!("data: events, keys and the directories of {names} stay as they are")

@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use synod_jobs::AppRecord;
 use synod_jobs::format::HasRepr;
-use synod_spec::{App, ConfigSource, Template, TemplateSegment};
+use synod_spec::{
+    App, ConfigSource, Container, ImageSource, MountSource, Template, TemplateSegment,
+};
+use synod_text::format_size;
 
 use crate::SettingDiff;
 use crate::release::{Release, source_files};
@@ -65,9 +68,13 @@ impl AppSettings {
         let mut app = serde_json::to_value(manifest.to_repr()).unwrap_or_default();
         for (name, service) in &manifest.services {
             let (path, json) = (format!("service.{name}"), &mut app["services"][name]);
-            ungroup(json, &["resilience"]);
+            ungroup(json, &["container", "resilience"]);
+            if let Some(container) = &service.container {
+                settings.add_container(&path, container, json);
+            }
+            json["resources"]["memory"] = service.resources.memory.map(format_size).into();
             let words: Vec<_> = service.run.iter().map(Template::to_string).collect();
-            json["run"] = words.join(" ").into();
+            json["run"] = (!words.is_empty()).then(|| words.join(" ")).into();
             json["data"] = service.data.as_ref().map(Template::to_string).into();
             json["reload"] = (!service.files.is_empty()).then(|| service.reload.to_string()).into();
             json["files"] = Value::Null;
@@ -76,11 +83,7 @@ impl AppSettings {
             }
             json["env"] = Value::Null;
             for (variable, value) in &service.env {
-                let setting = SettingValue {
-                    shown: mask_template(value),
-                    digest: digest(&value.to_string()),
-                };
-                settings.0.insert(format!("{path}.env.{variable}"), setting);
+                settings.add_masked(format!("{path}.env.{variable}"), value);
             }
             if let Some(hash) = builds.get(name) {
                 settings.add_fingerprint(format!("{path}.program"), hash);
@@ -117,6 +120,39 @@ impl AppSettings {
             let setting = SettingValue { shown: MASK.to_owned(), digest: digest(value) };
             self.0.insert(format!("service.{service}.variable.{name}"), setting);
         }
+    }
+
+    /// Rewrites the parts of a service's `json` whose stored form is hard to read or confidential.
+    fn add_container(&mut self, path: &str, container: &Container, json: &mut Value) {
+        let words = container.entrypoint.as_ref();
+        json["entrypoint"] = words
+            .map(|words| words.iter().map(Template::to_string).collect::<Vec<_>>().join(" "))
+            .into();
+        json["mounts"] = Value::Null;
+        for mount in &container.mounts {
+            let mode = if mount.read_only { ", read-only" } else { "" };
+            json["volumes"][&mount.target] = (describe_mount(&mount.source) + mode).into();
+        }
+        let Some(image) = &container.image else {
+            json["isolate"] = "sandbox".into();
+            return;
+        };
+        json["image"] = image.source.to_string().into();
+        json["image.digest"] = image.digest.clone().into();
+        json["platform"] = image.platform.clone().into();
+        if let ImageSource::Dockerfile(build) = &image.source {
+            json["build.context"] = build.context.display().to_string().into();
+            json["build.target"] = build.target.clone().into();
+            for (name, value) in &build.args {
+                self.add_masked(format!("{path}.build.args.{name}"), value);
+            }
+        }
+    }
+
+    fn add_masked(&mut self, path: String, value: &Template) {
+        let setting =
+            SettingValue { shown: mask_template(value), digest: digest(&value.to_string()) };
+        self.0.insert(path, setting);
     }
 
     fn add_route(&mut self, name: &str, mut json: Value) {
@@ -220,6 +256,18 @@ fn ungroup(json: &mut Value, groups: &[&str]) {
     }
 }
 
+fn describe_mount(source: &MountSource) -> String {
+    match source {
+        MountSource::Anonymous => "anonymous volume".to_owned(),
+        MountSource::Bind(path) => path.display().to_string(),
+        MountSource::File(name) => format!("file {name}"),
+        MountSource::Tmpfs { size: None } => "tmpfs".to_owned(),
+        MountSource::Tmpfs { size: Some(size) } => format!("tmpfs of {}", format_size(*size)),
+        MountSource::Volume { name, shared: false } => format!("volume {name}"),
+        MountSource::Volume { name, shared: true } => format!("shared volume {name}"),
+    }
+}
+
 /// Formats a variable's value with its references visible and its literal text masked.
 fn mask_template(value: &Template) -> String {
     let rendered = |segment: &TemplateSegment| match segment {
@@ -237,6 +285,22 @@ fn digest(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn container_settings_are_readable_and_masked() {
+        let text = include_str!("../../../core/manifest/testdata/containers.toml");
+        let app = synod_manifest::parse(text, "/app.toml".as_ref(), &Default::default()).unwrap();
+        let settings = AppSettings::from_app(&app, &BTreeMap::new());
+        for entry in [
+            ("service.api.build.args.TOKEN", MASK),
+            ("service.db.image", "postgres:17"),
+            ("service.db.resources.memory", "1GiB"),
+            ("service.db.volumes./data", "volume pgdata"),
+        ] {
+            assert!(settings.entries().any(|other| other == entry), "{entry:?}");
+        }
+        assert!(settings.entries().all(|(_, value)| !value.contains("hidden")));
+    }
 
     #[test]
     fn route_settings_have_their_manifest_keys() {
