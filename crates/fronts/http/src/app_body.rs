@@ -10,7 +10,10 @@ use synod_rest::{Problem, ProblemKind, is_valid_name};
 use synod_spec::{App, Auth};
 use synod_sys::clock::now_ms;
 
+mod containers;
 mod values;
+
+pub(crate) use containers::check_resolved;
 
 /// Validates `body` and splits it into the app and the caller's environment. Without the latter,
 /// variable references are checked against `daemon_env`.
@@ -79,7 +82,8 @@ fn check(app: &App) -> Result<(), String> {
         if !service.dir.is_absolute() {
             return Err(format!("the dir of service {name} must be an absolute path"));
         }
-        if service.run.is_empty() {
+        containers::check(service).map_err(|reason| format!("service {name}: {reason}"))?;
+        if service.run.is_empty() && service.image().is_none() {
             return Err(format!("service {name} must run something"));
         }
     }

@@ -52,7 +52,15 @@ async fn send_with_fallbacks(
         let Err(error) = response else { return response };
         let is_unknown_field =
             |field: &str| error.to_string().contains(&format!("unknown field `{field}`"));
-        if request.apply.app.has_configs_or_secrets() && is_unknown_to_daemon(&error) {
+        if synod_jobs::format::required_format(&request.apply.app) >= 6
+            && is_unknown_to_daemon(&error)
+        {
+            let message = "the running daemon is from an earlier release, which lacks containers, \
+                 `artifact`, `resources`, `publish` and `restart.when`; nothing was changed. \
+                 `synod daemon restart` finishes the upgrade and keeps every instance running \
+                 [SYN-0012]";
+            return Err(Failure::new(FailureKind::Failed, message).into());
+        } else if request.apply.app.has_configs_or_secrets() && is_unknown_to_daemon(&error) {
             let message = "the running daemon is from an earlier release, which supports neither \
                  `config` nor `secret`; nothing was changed. `synod daemon restart` finishes the \
                  upgrade and keeps every instance running [SYN-0012]";
