@@ -39,6 +39,12 @@ pub struct ServiceFacts {
     pub addresses: Vec<String>,
     /// The ports that unready instances listen on instead of their assigned ones.
     pub unexpected_ports: Vec<u16>,
+    /// A declared port on which a container listens only at its own loopback address.
+    pub loopback_only_port: Option<u16>,
+    /// An injected `<SERVICE>_PORT` variable that the program seems to take for its own port.
+    pub clashing_variable: Option<String>,
+    /// The memory limit in bytes.
+    pub memory_limit: Option<u64>,
     /// The final lines of the last failed run.
     pub failure_output: Vec<String>,
     /// The lines that running instances printed in the last minutes.

@@ -1,12 +1,12 @@
 //! Diagnoses a service that is ready, but has failed requests or had an instance crash.
 
-use synod_placement::ServiceState;
+use synod_placement::{ExitCause, ServiceState};
 
 use crate::output::{fatal_match, last_error};
 use crate::request_failure::RequestFailure;
 use crate::root_cause::RootCause;
 use crate::trace::SpanTree;
-use crate::walk::find_root_cause;
+use crate::walk::{find_root_cause, out_of_memory};
 use crate::{FailedRequests, Reason, ServiceFacts, SystemFacts};
 
 /// Returns the root causes of the service's last failed request and last crash, if they are recent.
@@ -70,7 +70,12 @@ fn crash_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
         .map(|rule_match| rule_match.line)
         .or_else(|| last_error(&service.failure_output));
     let (rule, description, remedy) = crash.explain(line);
-    let mut root_cause = RootCause::new(service, rule, description, &remedy);
+    let ran_out_of_memory = crash.text.contains(&ExitCause::OutOfMemory.to_string());
+    let mut root_cause = if ran_out_of_memory && service.memory_limit.is_some() {
+        out_of_memory(service)
+    } else {
+        RootCause::new(service, rule, description, &remedy)
+    };
     root_cause.reasons.extend(line.map(|line| service.quote_line(line)));
     let mut crash_reason = crash.reason(service);
     crash_reason.text.push_str(&match recent.count() {

@@ -1,10 +1,11 @@
 //! Follows the dependencies of an unhealthy service to the root cause.
 
 use synod_placement::{Exit, ExitCause, VersionRequirement, unmet_reason};
+use synod_text::format_size;
 
 use crate::output::{RuleMatch, fatal_match, last_error, last_match, most_relevant_line};
 use crate::root_cause::RootCause;
-use crate::rules::{CONNECTION_FAILED, OUT_OF_MEMORY};
+use crate::rules::{CONNECTION_FAILED, OUT_OF_MEMORY, PORT_TAKEN};
 use crate::{Reason, ServiceFacts, SystemFacts};
 
 /// Finds the cause of an unhealthy service. A stopped service counts only if `is_required`.
@@ -94,17 +95,20 @@ impl<'a> DependencyWalk<'a> {
 
 /// Diagnoses a problem within the service itself.
 fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
+    if let Some(port) = service.loopback_only_port {
+        let description = format!("port {port} is open only on the container's loopback address");
+        let remedy = "make it listen on 0.0.0.0, so that callers outside the container reach it";
+        return Some(RootCause {
+            has_impact: true,
+            ..RootCause::new(service, "loopback-only", description, remedy)
+        });
+    }
     let command = format!("synod ps {}", service.name().0);
     let failure = service.last_failure();
     let probe_error = service.probe_error();
     let mut root_cause = match failure.map(|exit| &exit.cause) {
         Some(ExitCause::StartFailed(reason)) => start_failure(service, reason),
-        Some(ExitCause::OutOfMemory) => RootCause::new(
-            service,
-            OUT_OF_MEMORY,
-            "the system killed it because memory ran out",
-            "reduce the memory use of this or other processes, or add memory to the machine",
-        ),
+        Some(ExitCause::OutOfMemory) => out_of_memory(service),
         cause => {
             match cause.map_or_else(
                 || last_match(service.relevant_output()),
@@ -127,11 +131,31 @@ fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
             }
         }
     };
+    if let (PORT_TAKEN, Some(variable)) = (root_cause.rule, &service.clashing_variable) {
+        root_cause.remedy = format!(
+            "Synod sets {variable} to the port at which it accepts calls to that service, which \
+             overrides env files; to listen on it, set `env.{variable} = \"${{instance.port}}\"`"
+        );
+    }
     root_cause.reasons.extend(failure.map(|exit| exit_reason(service, exit)));
     let probe_error = probe_error.filter(|probe_error| root_cause.description != **probe_error);
     let probe_error = probe_error.map(|text| Reason::new(text, command));
     root_cause.reasons.extend(probe_error);
     Some(root_cause)
+}
+
+pub(crate) fn out_of_memory(service: &ServiceFacts) -> RootCause<'_> {
+    let Some(limit) = service.memory_limit.map(format_size) else {
+        return RootCause::new(
+            service,
+            OUT_OF_MEMORY,
+            "the system killed it because memory ran out",
+            "reduce the memory use of this or other processes, or add memory to the machine",
+        );
+    };
+    let description = format!("the system killed it because memory ran out; its limit is {limit}");
+    let remedy = "raise `resources.memory`, or reduce the program's memory use";
+    RootCause::new(service, OUT_OF_MEMORY, description, remedy)
 }
 
 /// Splits the agent's start error into the description and, usually, a remedy.

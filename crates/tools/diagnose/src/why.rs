@@ -5,6 +5,7 @@ mod failed_requests;
 mod history;
 mod log_text;
 mod policies;
+mod ports;
 mod request;
 mod trace;
 mod values;

@@ -26,6 +26,9 @@ pub(crate) fn service(name: &str, state: ServiceState) -> ServiceFacts {
         instances: Vec::new(),
         addresses: Vec::new(),
         unexpected_ports: Vec::new(),
+        loopback_only_port: None,
+        clashing_variable: None,
+        memory_limit: None,
         failure_output: Vec::new(),
         recent_output: Vec::new(),
         port_holder: None,
@@ -326,4 +329,21 @@ fn diagnoses_gateway_responses() {
     assert_eq!(diagnose_response(&ok, &facts), []);
     let slow = diagnose_response(&GatewayResponse { took_ms: 5000, ..ok }, &facts).remove(0);
     assert_eq!((slow.rule, slow.problem), ("slow", format!("{url} gets 200 after 5000 ms")));
+}
+
+#[test]
+fn names_memory_limit_loopback_port_and_clashing_variable() {
+    let cause = |service| diagnose_services(&facts_with(vec![service]), None).remove(0);
+    let killed = failed("web", ExitCause::OutOfMemory, &[]);
+    let problem = cause(ServiceFacts { memory_limit: Some(64 << 20), ..killed }).problem;
+    assert!(problem.ends_with("its limit is 64MiB"), "{problem}");
+
+    let ready = service("web", ServiceState::Ready);
+    assert_eq!(cause(ServiceFacts { loopback_only_port: Some(80), ..ready }).rule, "loopback-only");
+
+    let taken =
+        failed("server", ExitCause::Code(1), &["OSError: [Errno 98] Address already in use"]);
+    let remedy =
+        cause(ServiceFacts { clashing_variable: Some("SERVER_PORT".into()), ..taken }).remedy;
+    assert!(remedy.contains("env.SERVER_PORT"), "{remedy}");
 }

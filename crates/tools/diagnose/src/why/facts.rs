@@ -19,6 +19,7 @@ use synod_spec::{Kind, Service as ServiceSpec, TemplateSegment};
 
 use super::history::AppHistory;
 use super::log_text::{self, line_text};
+use super::ports;
 use crate::disks;
 
 /// The number of log lines to search for a service's last run.
@@ -49,6 +50,8 @@ pub(super) async fn collect(
             history.apply_to(&mut service, &lines)?;
             if let Some(applied) = services.get(&status.name) {
                 service.callees = referenced_services(applied, services.keys());
+                service.clashing_variable =
+                    ports::clashing_variable(applied, &addresses, &service.failure_output);
             }
             facts.services.push(service);
         }
@@ -63,8 +66,7 @@ fn referenced_services<'a>(
     service: &ServiceSpec,
     others: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
-    let templates = service.run.iter().chain(service.env.values());
-    let segments: Vec<_> = templates.flat_map(|template| &template.segments).collect();
+    let segments: Vec<_> = service.segments().collect();
     let is_referenced = |other: &&String| {
         let variable = variable_name(other);
         let variables = ["URL", "HOST", "PORT"].map(|part| format!("{variable}_{part}"));
@@ -107,7 +109,11 @@ fn service_facts(
         service_addresses.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest));
     let mut addresses: Vec<String> = service_addresses.map(str::to_owned).collect();
     let reports = status.instances.iter().filter_map(|report| report.status.as_ref());
-    for port in reports.flat_map(|status| status.ports.values()) {
+    for port in reports
+        .clone()
+        .filter(|status| !status.has_private_ports)
+        .flat_map(|status| status.ports.values())
+    {
         addresses.push(format!("127.0.0.1:{port}"));
     }
     let running = status.instances.iter().filter(|report| {
@@ -128,6 +134,8 @@ fn service_facts(
         (!uses_assigned_port).then_some(listened)
     });
     let port = taken_port(&failure_output).or_else(|| taken_port(&recent_output));
+    // A process of the host cannot hold a private port.
+    let port = port.filter(|_| status.image.is_none());
     let instances = status.instances.iter();
     Ok(ServiceFacts {
         summary: status.summary.clone(),
@@ -140,6 +148,9 @@ fn service_facts(
             .collect(),
         addresses,
         unexpected_ports: unexpected_ports.flatten().collect(),
+        loopback_only_port: reports.filter_map(ports::loopback_only_port).min(),
+        clashing_variable: None,
+        memory_limit: status.resources.memory,
         failure_output,
         recent_output,
         port_holder: port.and_then(port_holder),
@@ -194,6 +205,9 @@ pub async fn diagnose_offline(data_dir: &DataDir, selector: Option<&str>) -> Res
                 instances: Vec::new(),
                 addresses: Vec::new(),
                 unexpected_ports: Vec::new(),
+                loopback_only_port: None,
+                clashing_variable: None,
+                memory_limit: None,
                 failure_output,
                 recent_output,
                 port_holder: None,
