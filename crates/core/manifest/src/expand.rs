@@ -182,7 +182,7 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         match (service.image().is_some_and(|image| image.inherits_health), &health.ready) {
             (true, None) => writeln!(out, "ready = \"image\"")?,
             (true, Some(_)) => {
-                writeln!(out, "# ready is the image's health check, or else {ready}")?
+                writeln!(out, "# ready is the image's health check, or else {ready}")?;
             }
             (false, _) => writeln!(out, "ready = {ready}")?,
         }
