@@ -2,6 +2,7 @@
 //!
 //! The parsers also read Docker's variants of the formats, and ignore unknown fields.
 
+pub mod bundle;
 mod config;
 mod digest;
 mod json;
