@@ -14,5 +14,8 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == "shim") {
         return synod_shim::main();
     }
+    if std::env::args_os().nth(1).is_some_and(|word| word == synod_container::HELPER_COMMAND) {
+        return synod_container::helper_main();
+    }
     synod_cli::main()
 }
