@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
 use clap::Args;
 use synod_agent::offline::{self, RunningInstance};
-use synod_agent::{ValuesRemovedError, instance_command, last_instance_command};
+use synod_agent::{
+    ValuesRemovedError, instance_command, instance_variables, last_instance_command,
+    last_instance_variables,
+};
 use synod_cli_session::manifest_file::LocalManifest;
 use synod_cli_session::resolve::{self, QualifiedService};
 use synod_cli_session::{CliSession, block_on};
@@ -76,10 +80,8 @@ pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
 }
 
 pub fn run_env(session: &CliSession, args: &EnvArgs) -> Result<Exit> {
-    let command = service_command(session, &args.service, "env")?;
-    let text = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
-    let variables = command.get_envs().filter_map(|(name, value)| Some((text(name), text(value?))));
-    let variables: BTreeMap<String, String> = variables.collect();
+    let variables =
+        load_from_instance(session, &args.service, instance_variables, last_instance_variables)?;
     if args.output == OutputFormat::Json {
         session.terminal.print(&serde_json::to_string_pretty(&variables)?)?;
         return Ok(Exit::Success);
@@ -92,6 +94,21 @@ pub fn run_env(session: &CliSession, args: &EnvArgs) -> Result<Exit> {
 
 /// Builds a command with the environment of the service's current or last instance.
 fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Command> {
+    load_from_instance(
+        session,
+        arg,
+        |dir, app, instance| instance_command(dir, app, instance, program),
+        |dir, app, service| last_instance_command(dir, app, service, program),
+    )
+}
+
+/// Calls `current` with the id of the service's instance, or else `last` with the service's name.
+fn load_from_instance<T>(
+    session: &CliSession,
+    arg: &str,
+    current: impl Fn(&Path, &str, &str) -> io::Result<T>,
+    last: impl Fn(&Path, &str, &str) -> io::Result<T>,
+) -> Result<T> {
     let mut found = None;
     block_on(async {
         found = Some(find_instance(session, arg).await?);
@@ -100,8 +117,8 @@ fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Com
     let (QualifiedService { app, service }, instance) = found.expect("lookup succeeded");
     let dir = session.data_dir.path();
     let load = |instance: Option<&str>| match instance {
-        Some(instance) => instance_command(dir, &app, instance, program),
-        None => last_instance_command(dir, &app, &service, program),
+        Some(instance) => current(dir, &app, instance),
+        None => last(dir, &app, &service),
     };
     let load_or_restore = |instance: Option<&str>| match load(instance) {
         Err(error) if ValuesRemovedError::is_cause_of(&error) => {
@@ -110,13 +127,13 @@ fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Com
         }
         result => result,
     };
-    let command = match load_or_restore(instance.as_deref()) {
+    let loaded = match load_or_restore(instance.as_deref()) {
         // The records may have just been archived. If not, the first error says more.
         Err(first) if instance.is_some() => load_or_restore(None)
             .map_err(|last| if last.kind() == ErrorKind::NotFound { first } else { last }),
         result => result,
     };
-    command.map_err(|error| {
+    loaded.map_err(|error| {
         let reason = match error.kind() {
             ErrorKind::NotFound => {
                 "it has not started yet; `synod ps` shows what it waits for".to_owned()

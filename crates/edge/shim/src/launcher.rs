@@ -28,6 +28,8 @@ pub const MARK_VARIABLE: &str = "SYNOD_RUN";
 
 /// The longest wait for a shim to start its instance.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a container, whose volumes may first get a copy of the image's files.
+const CONTAINER_START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Variables passed to the shim itself, so that users and instances waiting for its directory lock
 /// can identify it.
@@ -54,7 +56,8 @@ impl ShimLauncher {
         data_lock: Option<DirectoryLock>,
     ) -> io::Result<(ShimLink, ShimStatus)> {
         let mut link = self.spawn(spec, mark, data_lock).await?;
-        match timeout(START_TIMEOUT, link.next()).await {
+        let limit = if spec.container.is_some() { CONTAINER_START_TIMEOUT } else { START_TIMEOUT };
+        match timeout(limit, link.next()).await {
             Ok(Some(status)) => Ok((link, status)),
             Ok(None) => {
                 let log = InstanceDirectory::from_path(spec.directory.clone()).shim_log();

@@ -6,6 +6,7 @@
 //!
 //! - starts the program of a [`ShimSpec`] in its own process group and control group, and adopts
 //!   its orphans. The kernel kills the program if the shim dies;
+//! - runs the program in a container if the spec has one. A private network adds two threads;
 //! - writes the program's output to the log of its slot;
 //! - holds the lock on the instance's data directory, even if the program closes its descriptors;
 //! - serves the [`protocol`] on a socket and on the connection that it inherited;

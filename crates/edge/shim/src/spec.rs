@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use synod_container::ContainerSpec;
 use synod_logs::SegmentLimits;
 use synod_sys::user::UserCredentials;
 
@@ -55,6 +56,12 @@ pub struct ShimSpec {
     /// The directory with the instance's files and secrets, to remove when it ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_directory: Option<PathBuf>,
+    /// The further cgroups that hold the instance's limits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limit_cgroups: Vec<PathBuf>,
+    /// With an image, `args` replaces its command unless empty, and `environment` extends its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<ContainerSpec>,
 }
 
 /// The serialized form of [`UserCredentials`].

@@ -9,6 +9,7 @@ use std::os::unix::fs::fchown;
 use std::os::unix::net::UnixListener;
 use std::time::{Duration, Instant};
 
+use synod_container::Container;
 use synod_logs::LogWriter;
 use synod_placement::ExitCause;
 use synod_sys::cgroup::Cgroup;
@@ -71,6 +72,8 @@ pub(crate) struct ShimSupervisor {
     outputs: OutputPipes,
     log: LogWriter,
     cgroup: Option<Cgroup>,
+    /// The container whose process 1 is `main`.
+    container: Option<Container>,
     /// The lock on the data directory, held until all processes are gone.
     data_lock: Option<DirectoryLock>,
     shim: Process,
@@ -145,6 +148,7 @@ impl ShimSupervisor {
             }
         }
         let cgroup = spec.cgroup.clone().map(Cgroup::from_path);
+        let cgroup = cgroup.map(|cgroup| cgroup.with_limit_paths(spec.limit_cgroups.clone()));
         let spawn = SpawnOptions {
             program: spec.program.clone(),
             args: spec.args.iter().map(Into::into).collect(),
@@ -167,6 +171,7 @@ impl ShimSupervisor {
             log,
             oom_kills: OomKillCounter::new(cgroup.clone()),
             cgroup,
+            container: None,
             data_lock,
             shim: Process::current()?,
             started_ms: now_ms(),
@@ -190,16 +195,32 @@ impl ShimSupervisor {
             reported_log_error: None,
             spec,
         };
-        match spawn.start(ChildStdio { stdin, stdout, stderr }, this.data_lock.as_ref()) {
+        match this.spawn(spawn, ChildStdio { stdin, stdout, stderr }) {
             Ok(pid) => this.on_started(pid),
-            Err(error) => {
-                let reason = describe_exec_error(&this.spec.program, &error);
-                this.childless = true;
+            Err(reason) => {
+                // A container's runtime may have left a process.
+                this.kill_at = Some(Instant::now());
                 this.on_exit(ExitCause::StartFailed(reason));
             }
         }
         this.notify_daemons();
         Ok(this)
+    }
+
+    /// Returns the pid of the main process, or the reason why it did not start.
+    fn spawn(&mut self, options: SpawnOptions, streams: ChildStdio) -> Result<u32, String> {
+        let Some(container) = &self.spec.container else {
+            let result = options.start(streams, self.data_lock.as_ref());
+            return result.map_err(|error| describe_exec_error(&self.spec.program, &error));
+        };
+        match Container::start(container, options, streams, &self.spec.directory) {
+            Ok(container) => Ok(self.container.insert(container).pid()),
+            Err(_) if self.oom_kills.has_increased_in_cgroup() => {
+                Err("its container ran out of memory while starting; increase `resources.memory`"
+                    .into())
+            }
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     /// Runs until the instance has exited and the exit is recorded or acknowledged. Returns the
@@ -377,11 +398,22 @@ impl ShimSupervisor {
     /// Signals the processes that have not had the stop signal and will not get it from their
     /// parent.
     fn send_stop_signal(&mut self, now: Instant) {
-        let descendants = self.descendants();
         let signal = self.stop_signal();
+        let (root, descendants) = match (&self.container, self.main) {
+            (Some(container), Some(init)) if container.begin_stop() => {
+                (init.pid, process::descendants(init.pid))
+            }
+            (Some(_), Some(init)) => {
+                let _ = init.signal(signal);
+                return;
+            }
+            _ => (self.shim.pid, self.descendants()),
+        };
         let lead = FINAL_SIGNAL_LEAD.min(Duration::from_millis(self.spec.stop_grace_ms / 2));
         let stage = match self.main {
             _ if self.kill_at.is_some_and(|deadline| deadline <= now + lead) => StopStage::Final,
+            // All children of a sandbox's init get the signal.
+            Some(_) if self.container.is_some() => StopStage::Orphaned,
             Some(_) => StopStage::MainRunning,
             None if self.forwarding_until.is_some_and(|deadline| deadline > now) => {
                 StopStage::MainExited
@@ -389,14 +421,9 @@ impl ShimSupervisor {
             None => StopStage::Orphaned,
         };
         let forwards = |pid| forwards_signal(pid, signal);
-        for process in signal_targets(
-            &descendants,
-            self.shim.pid,
-            self.main_group,
-            stage,
-            &self.signalled,
-            forwards,
-        ) {
+        for process in
+            signal_targets(&descendants, root, self.main_group, stage, &self.signalled, forwards)
+        {
             let _ = process.signal(signal);
             self.signalled.insert(process);
         }
@@ -441,6 +468,8 @@ impl ShimSupervisor {
                     if self.main.is_some_and(|main| main.pid == pid) =>
                 {
                     self.main = None;
+                    let status =
+                        self.container.as_ref().map_or(status, |it| it.program_exit(status));
                     let cause = self.exit_cause(status);
                     self.on_exit(cause);
                     self.childless = self.spec.main_process_only;
@@ -478,6 +507,10 @@ impl ShimSupervisor {
     fn exit_cause(&self, status: ChildExit) -> ExitCause {
         match (&self.stop_reason, status) {
             (Some(StopReason::Probe(reason)), _) => ExitCause::Probe(reason.clone()),
+            // A shell exits with this code when its program is killed.
+            (_, ChildExit::Code(137)) if self.oom_kills.has_increased_in_cgroup() => {
+                ExitCause::OutOfMemory
+            }
             (_, ChildExit::Code(code)) => ExitCause::Code(code),
             (_, ChildExit::Signal(signal)) => {
                 let by_kernel = signal == Signal::KILL.get() && !self.sent_kill;
@@ -583,6 +616,7 @@ impl ShimSupervisor {
         // to an unrelated process.
         while self.outputs.drain(&mut self.log) {}
         self.log.finish(now_us());
+        self.container = None;
         if let Some(cgroup) = &self.cgroup {
             let _ = cgroup.remove_within(CGROUP_REMOVE_TIMEOUT);
         }
@@ -655,6 +689,10 @@ impl OomKillCounter {
 
     fn has_increased(&self) -> bool {
         self.count() > self.baseline
+    }
+
+    fn has_increased_in_cgroup(&self) -> bool {
+        self.cgroup.is_some() && self.has_increased()
     }
 
     fn count(&self) -> Option<u64> {
