@@ -10,7 +10,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
 use synod_diagnose::doctor::{
-    CheckState, DoctorFinding, certificates, cluster, disk, gateway, pbft, secrets,
+    CheckState, DoctorFinding, certificates, cluster, containers, disk, gateway, pbft, secrets,
 };
 use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 
@@ -33,6 +33,10 @@ pub struct DoctorArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "directory")]
     roster: Option<PathBuf>,
 
+    /// Check only whether this machine and user can run containers; needs no daemon
+    #[arg(long, conflicts_with_all = ["directory", "roster"])]
+    containers: bool,
+
     #[command(flatten)]
     endpoint: EndpointArgs,
 
@@ -50,6 +54,7 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
         env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.endpoint.is_explicit());
     let findings =
         match (&args.directory, args.roster.clone().or(default_roster.map(PathBuf::from))) {
+            _ if args.containers => containers::check(CheckState::Bad),
             (Some(directory), _) => disk::check(directory)?
                 .into_iter()
                 .chain(secrets::check_key_file(directory))
@@ -64,6 +69,7 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
                 let mut findings = cluster::check(&client, &client_at).await?;
                 if !args.endpoint.is_explicit() {
                     findings.extend(secrets::check_key_file(session.data_dir.path()));
+                    findings.extend(containers::check_if_used(session.data_dir.path()));
                 }
                 let (secrets, certificates, gateway) = tokio::join!(
                     secrets::check(&client),

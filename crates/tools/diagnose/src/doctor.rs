@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod cluster;
+pub mod containers;
 pub mod disk;
 pub mod gateway;
 mod maintenance;
