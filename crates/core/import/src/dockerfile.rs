@@ -86,8 +86,9 @@ impl DockerStage {
                 let script = words.map_or(without_flags(rest).to_owned(), |words| words.join(" "));
                 let mut steps: Vec<&str> =
                     script.split("&&").flat_map(|step| step.split(';')).collect();
-                // Do not split a script with `cd`, since later steps depend on the directory.
-                if steps.iter().any(|step| step.trim_start().starts_with("cd ")) {
+                // Do not split a script whose later steps depend on earlier ones.
+                let mut programs = steps.iter().filter_map(|step| step.split_whitespace().next());
+                if programs.any(|word| ["case", "cd", "for", "if", "while"].contains(&word)) {
                     steps = vec![&script];
                 }
                 let tidy = |step: &str| step.split_whitespace().collect::<Vec<_>>().join(" ");

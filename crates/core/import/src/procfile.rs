@@ -22,6 +22,10 @@ pub(crate) fn read(
         if name == "web" || (run.uses_instance_port() && name != "release") {
             service.ports.push(DraftPort::AUTO);
         }
+        if line.split_whitespace().any(|word| ["rq", "rqworker", "sidekiq"].contains(&word)) {
+            let remedy = "add a service with `image = \"redis\"`, or give it the address of one";
+            service.add_issue(format!("it needs Redis, which {file} does not start"), remedy);
+        }
         service.run = Some(run);
         LanguageStack::add_dependencies(&stacks, project, &mut service);
         service.add_dotenv(project);

@@ -141,6 +141,7 @@ impl LanguageStack {
         for stack in stacks.iter().rev() {
             let Some(install) = &stack.install else { continue };
             stack.add_step(install, project, service);
+            report_python_version(install, project, service);
             runs_installed_package = runs_installed_package
                 || service.run.as_mut().is_some_and(|run| stack.executables.rewrite(run));
         }
@@ -194,6 +195,14 @@ fn rewrite_for_venv(words: &mut Vec<String>) -> bool {
         words[0].insert_str(0, ".venv/bin/");
     }
     true
+}
+
+fn report_python_version(install: &str, project: &dyn Project, service: &mut DraftService) {
+    let versions = project.text_in(&service.dir, ".python-version").unwrap_or_default();
+    if let Some(version) = versions.lines().next().filter(|_| install.starts_with("python3 ")) {
+        let problem = format!(".python-version asks for {version}, and `build` uses python3");
+        service.add_issue(problem, "if that is another version, name the right one in `build`");
+    }
 }
 
 /// Disables the service if its program should be in `PATH` but is not installed.

@@ -23,7 +23,10 @@ pub(super) fn import(origin: &ContainerOrigin, service: &mut DraftService) {
             .build
             .as_ref()
             .is_some_and(|build| build.contains(step) || covered_by_build.is_match(step));
-        if step.is_empty() || is_done || image_setup.is_match(step) && !step.contains("&&") {
+        if step.is_empty()
+            || is_done
+            || image_setup.is_match(step) && !step.contains("&&") && !step.contains(';')
+        {
             continue;
         }
         if scripts.is_match(step) {

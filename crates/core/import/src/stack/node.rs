@@ -130,8 +130,10 @@ fn script_program(package: &Value, runner: &ScriptRunner) -> Option<DetectedProg
         words.extend((runner.tool == "npm").then(|| "--".to_owned()));
         words.extend(["--port".to_owned(), INSTANCE_PORT.to_owned()]);
     }
-    let uses_instance_port =
-        takes_port || PORT_ENV_COMMANDS.contains(&program) || line.contains("$PORT");
+    let uses_instance_port = takes_port
+        || PORT_ENV_COMMANDS.contains(&program)
+        || line.contains("$PORT")
+        || line.ends_with(" next start");
     let builds_itself = DEV_SERVERS.contains(&program) || program == "react-scripts";
     let needs_build = name == "start" && !builds_itself && script("build").is_some();
     Some(DetectedProgram {

@@ -101,10 +101,10 @@ fn lacks_uvicorn(project: &dyn Project, dir: &str, run: &RunCommand) -> bool {
 }
 
 fn django_entry_point(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
-    let run =
-        RunCommand::from_plain(&format!("python manage.py runserver 127.0.0.1:{INSTANCE_PORT}"));
+    let file = ["manage.py", "src/manage.py"].into_iter().find(|file| project.has_in(dir, file))?;
+    let run = RunCommand::from_plain(&format!("python {file} runserver 127.0.0.1:{INSTANCE_PORT}"));
     let reason = "Django's development server. In production run gunicorn or uvicorn.".to_owned();
-    project.has_in(dir, "manage.py").then_some((run, ServingMode::InstancePort, reason))
+    Some((run, ServingMode::InstancePort, reason))
 }
 
 /// Returns the server command for a module that defines a web application.

@@ -133,3 +133,25 @@ fn errors_name_file_and_line() {
     );
     assert_eq!(try_import(&[("README.md", "")]), Err(Error::NothingFound));
 }
+
+#[test]
+fn lists_what_a_procfile_assumes() {
+    let files = [
+        ("Procfile", "worker: rq worker"),
+        ("requirements.txt", "rq"),
+        (".python-version", "3.12\n"),
+    ];
+    check(&files, "", &["needs Redis", "asks for 3.12"]);
+}
+
+#[test]
+fn finds_wrapped_next_and_django_in_src() {
+    let package = r#"{"scripts": {"start": "npm run with-env next start"}}"#;
+    check(&[("package.json", package)], "ports.http = \"auto\"\n[route.web]", &[]);
+    let files = [("requirements.txt", "django"), ("src/manage.py", "")];
+    check(
+        &files,
+        r#"run = ".venv/bin/python src/manage.py runserver 127.0.0.1:${instance.port}""#,
+        &[],
+    );
+}
