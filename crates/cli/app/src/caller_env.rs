@@ -170,7 +170,7 @@ fn parse(
         let message = format!("{}: {reason}; nothing was changed [SYN-0001]", path.display());
         Failure::new(FailureKind::Usage, message)
     };
-    let text = String::from_utf8(text)
+    let text = synod_manifest::decode_text(&text)
         .map_err(|_| invalid("it is not UTF-8 text; save it as UTF-8".to_owned()))?;
     Ok(parse_env_file(&text, lookup).map_err(|error| invalid(error.to_string()))?)
 }

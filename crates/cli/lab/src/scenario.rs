@@ -71,15 +71,16 @@ fn leader_at(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
 
 fn read_scenario(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
     let display_path = args.file.display().to_string();
-    let text = fs::read_to_string(&args.file).map_err(|error| {
+    let bytes = fs::read(&args.file).map_err(|error| {
         let kind = match error.kind() {
             std::io::ErrorKind::NotFound => FailureKind::NotFound,
             std::io::ErrorKind::PermissionDenied => FailureKind::Denied,
-            std::io::ErrorKind::InvalidData => FailureKind::Usage,
             _ => FailureKind::Failed,
         };
         Failure::new(kind, format!("failed to read scenario {display_path}: {error}"))
     })?;
+    let text = synod_manifest::decode_text(&bytes)
+        .map_err(|error| Failure::new(FailureKind::Usage, format!("{display_path}:{error}")))?;
     Scenario::parse(&display_path, &text).map_err(|problems| {
         for problem in &problems {
             terminal.error(&synod_toml::render(problem, &text, &display_path));

@@ -62,7 +62,7 @@ pub fn parse_env_file(
                         ));
                     }
                     let value = match quote {
-                        '"' => expand(inner, true),
+                        '"' => expand(inner, true).map_err(|message| fail(&message))?,
                         '\'' => inner.replace("\\'", "'"),
                         _ => inner.to_owned(),
                     };
@@ -70,8 +70,10 @@ pub fn parse_env_file(
                     value
                 }
                 None => {
+                    let value =
+                        expand(strip_comment(value), false).map_err(|message| fail(&message))?;
                     rest = after;
-                    expand(strip_comment(value), false)
+                    value
                 }
             };
         variables.insert(name.to_owned(), value);
@@ -118,14 +120,18 @@ fn split_at_closing_quote(text: &str, quote: char) -> Option<(&str, &str)> {
 }
 
 /// Substitutes references and, if `is_quoted`, decodes escapes such as `\n`.
-fn expand(text: &str, is_quoted: bool, lookup: &dyn Fn(&str) -> Option<String>) -> String {
+fn expand(
+    text: &str,
+    is_quoted: bool,
+    lookup: &dyn Fn(&str) -> Option<String>,
+) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = text;
     while let Some(index) = rest.find(['$', '\\']) {
         out.push_str(&rest[..index]);
         rest = &rest[index..];
         if let Some((value, after)) = resolve_reference(rest, lookup) {
-            out.push_str(&value);
+            out.push_str(&value?);
             rest = after;
             continue;
         }
@@ -142,7 +148,7 @@ fn expand(text: &str, is_quoted: bool, lookup: &dyn Fn(&str) -> Option<String>) 
         out.extend(unescaped);
         rest = &rest[1 + usize::from(unescaped.is_some())..];
     }
-    out + rest
+    Ok(out + rest)
 }
 
 /// Resolves the reference at the start of `text`, and returns its value and the remaining text. An
@@ -150,7 +156,7 @@ fn expand(text: &str, is_quoted: bool, lookup: &dyn Fn(&str) -> Option<String>) 
 fn resolve_reference<'a>(
     text: &'a str,
     lookup: &dyn Fn(&str) -> Option<String>,
-) -> Option<(String, &'a str)> {
+) -> Option<(Result<String, String>, &'a str)> {
     let text = text.strip_prefix('$')?;
     let braced = text.strip_prefix('{');
     let text = braced.unwrap_or(text);
@@ -160,16 +166,23 @@ fn resolve_reference<'a>(
         return None;
     }
     if braced.is_none() {
-        return Some((lookup(name)?, after));
+        return Some((Ok(lookup(name)?), after));
     }
     let (inside, after) = after.split_at(closing_brace(after)?);
-    let value = match inside.strip_prefix(":-") {
-        Some(default) => {
-            let set = lookup(name).filter(|value| !value.is_empty());
-            set.unwrap_or_else(|| expand(default, false, lookup))
+    let operation = inside.strip_prefix(':');
+    let set = lookup(name).filter(|value| operation.is_none() || !value.is_empty());
+    // `${log-dir}` is a placeholder of the program.
+    if !inside.is_empty() && operation.is_none() && name.contains(char::is_lowercase) {
+        return None;
+    }
+    let value = match operation.unwrap_or(inside).split_at_checked(1) {
+        Some(("-", default)) => set.map_or_else(|| expand(default, false, lookup), Ok),
+        Some(("+", other)) => expand(set.map_or("", |_| other), false, lookup),
+        Some(("?", _)) => {
+            set.ok_or_else(|| format!("{name} is required; set it in the environment"))
         }
-        None if inside.is_empty() => lookup(name).unwrap_or_default(),
-        None => return None,
+        _ if inside.is_empty() => Ok(set.unwrap_or_default()),
+        _ => return None,
     };
     Some((value, &after[1..]))
 }
@@ -228,6 +241,8 @@ mod tests {
                 "A=pa$word$$1\\$HOME\nB=$2y$10$abc\nC=100$",
                 &["A=pa$word$$1$HOME", "B=$2y$10$abc", "C=100$"],
             ),
+            ("A=${NO-d}${EMPTY-e}${HOME:?x}${HOME:+y}${EMPTY:+z}", &["A=d/hy"]),
+            ("A=${log-dir}${PORT:80}", &["A=${log-dir}${PORT:80}"]),
             ("A=${db.host} ${x", &["A=${db.host} ${x"]),
         ] {
             assert_eq!(

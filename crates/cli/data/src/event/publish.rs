@@ -123,20 +123,26 @@ fn new_id() -> Result<String> {
 }
 
 fn read_payload(data: &str) -> Result<Box<RawValue>> {
-    let (origin, text) = match data.strip_prefix('@') {
+    let (origin, bytes) = match data.strip_prefix('@') {
         Some(file) => {
-            let text = std::fs::read_to_string(file).map_err(|error| {
+            let bytes = std::fs::read(file).map_err(|error| {
                 Failure::new(FailureKind::NotFound, format!("failed to read {file}: {error}"))
             })?;
-            (file, text)
+            (file, bytes)
         }
         None if data == "-" => {
-            let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).context("failed to read standard input")?;
-            ("standard input", text)
+            let mut bytes = Vec::new();
+            std::io::stdin().read_to_end(&mut bytes).context("failed to read standard input")?;
+            ("standard input", bytes)
         }
-        None => ("--data", data.to_owned()),
+        None => ("--data", data.into()),
     };
+    // Decoding changes line endings, so valid JSON is taken as it is.
+    if let Ok(payload) = serde_json::from_slice(&bytes) {
+        return Ok(payload);
+    }
+    let text = synod_manifest::decode_text(&bytes)
+        .map_err(|error| Failure::new(FailureKind::Usage, format!("{origin}:{error}")))?;
     serde_json::from_str(&text).map_err(|error| {
         let message =
             format!("{origin} is not valid JSON: {error}; a string needs JSON quotes: '\"text\"'");
