@@ -13,6 +13,10 @@ const DEPTH_MAX: usize = 64;
 const NODES_MAX: usize = 200_000;
 /// Bounds the text that aliases copy.
 const ALIAS_BYTES_MAX: usize = 16 << 20;
+/// Each of these lines costs another pass over the text.
+const REINDENTED_LINES_MAX: usize = 200;
+const FLOW_INDENT_ERRORS: [&str; 2] =
+    ["invalid indentation", "invalid indentation in flow construct"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct YamlNode {
@@ -60,9 +64,21 @@ impl YamlNode {
         Ok((root, None))
     }
 
-    /// Returns whether a compose file's `!override` or `!reset` replaces the inherited value.
-    pub fn overrides_inherited(&self) -> bool {
-        matches!(self.tag.as_deref(), Some("!override" | "!reset"))
+    /// Like [`Self::parse_first`], but accepts lines inside `[...]` and `{...}` that are indented too
+    /// little, as Docker Compose does. Spans are then not reliable.
+    pub fn parse_lenient(text: &str) -> Result<(Self, Option<usize>), YamlError> {
+        let mut text = text.to_owned();
+        for _ in 0..REINDENTED_LINES_MAX {
+            match Self::parse_first(&text) {
+                Err((line, message)) if FLOW_INDENT_ERRORS.contains(&message.as_str()) => {
+                    let before = text.split_inclusive('\n').take(line.saturating_sub(1));
+                    let start = before.map(str::len).sum();
+                    text.insert_str(start, &" ".repeat(DEPTH_MAX));
+                }
+                result => return result,
+            }
+        }
+        Self::parse_first(&text)
     }
 
     /// Returns the value of `key`, unless it is null.
