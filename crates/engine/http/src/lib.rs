@@ -20,4 +20,4 @@ pub use connection::{HttpConnection, send_once};
 pub use pool::{ConnectionPool, SendError};
 pub use status_probe::{ProbeError, StatusProbe};
 pub use stream::{ByteStream, connect_tls};
-pub use url::{OriginClient, send_to_url, system_tls_config};
+pub use url::{OriginClient, send_to_url, system_ca_bundle, system_tls_config};

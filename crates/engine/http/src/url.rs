@@ -38,6 +38,13 @@ pub fn send_to_url(
     })
 }
 
+/// Returns `SSL_CERT_FILE`, or else the path of the system's CA bundle.
+#[must_use]
+pub fn system_ca_bundle() -> Option<PathBuf> {
+    let system = || CA_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
+    env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(system)
+}
+
 /// Returns a TLS configuration that trusts the CAs in `SSL_CERT_FILE`, or else the system's. A
 /// process loads them once.
 ///
@@ -48,11 +55,9 @@ pub fn system_tls_config() -> io::Result<Arc<ClientConfig>> {
     if let Some(config) = CONFIG.get() {
         return Ok(config.clone());
     }
-    let system = || CA_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
-    let path =
-        env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(system).ok_or_else(|| {
-            io::Error::other("found no CA certificates; set SSL_CERT_FILE to a CA bundle")
-        })?;
+    let path = system_ca_bundle().ok_or_else(|| {
+        io::Error::other("found no CA certificates; set SSL_CERT_FILE to a CA bundle")
+    })?;
     let name = path.display();
     let bundle = fs::read(&path)
         .map_err(|error| io::Error::other(format!("cannot read {name}: {error}")))?;

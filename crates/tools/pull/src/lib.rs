@@ -1,1 +1,15 @@
+//! Pulls images from OCI registries into the local image store.
 
+mod auth;
+mod blocking;
+mod credentials;
+mod progress;
+mod proxy;
+mod pull;
+mod repository;
+mod retry;
+mod settings;
+mod transport;
+
+pub use blocking::run_blocking;
+pub use pull::{PullRequest, pull_all};
