@@ -10,6 +10,8 @@ pub mod console;
 pub mod daemon;
 pub mod down;
 pub mod exec;
+pub mod image;
+mod images;
 pub mod init;
 mod lost_data;
 mod needs;

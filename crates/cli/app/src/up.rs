@@ -13,6 +13,7 @@ use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
 use synod_api::ApplyRequest;
+use synod_build::builds::images::dockerfile_build;
 use synod_build::builds::{self, AppLock, BuildPolicy};
 use synod_build::sources;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
@@ -29,6 +30,7 @@ use crate::app_watcher::{AppWatcher, WaitOutcome};
 use crate::caller_env;
 use crate::check::print_hints;
 use crate::down::{FirstInterrupt, stop_app};
+use crate::images::{self, RefreshPolicy};
 use crate::{config_sources, lost_data, secret_sources};
 use reload::AppReloader;
 use submit::submit;
@@ -61,6 +63,10 @@ pub struct UpArgs {
     /// Run every build, even if its inputs have not changed
     #[arg(long)]
     build: bool,
+
+    /// Check the registries for newer images, including the base images of Dockerfiles
+    #[arg(long)]
+    pull: bool,
 
     /// Take the app over from another node, although its `data` directories stay there, or from
     /// another manifest with the same app name
@@ -120,10 +126,11 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         session.terminal.info("restarting the daemon to apply the new store setting");
         crate::daemon::restart(session).await?;
     }
+    let build = if args.build { BuildPolicy::Always } else { BuildPolicy::IfChanged };
+    let policy = RefreshPolicy { build, always_pull: args.pull };
     if args.plan {
-        return plan::run(session, app, args.force).await;
+        return plan::run(session, app, policy, args.force).await;
     }
-    let policy = if args.build { BuildPolicy::Always } else { BuildPolicy::IfChanged };
     let mut interrupts = Interrupts::new()?;
     let build_lock =
         AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
@@ -231,7 +238,7 @@ pub(crate) async fn start(
     let mut request = read_request(session, app.clone())?;
     request.apply.orphan_after_ms =
         orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
-    Ok(apply(session, request, &app, build_lock, policy, interrupts).await?.client)
+    Ok(apply(session, request, &app, build_lock, policy.into(), interrupts).await?.client)
 }
 
 /// Reads the environment, configurations and secrets of `app`. The request has no builds or sources
@@ -267,16 +274,21 @@ async fn apply(
     mut request: ApplyRequest,
     selected: &App,
     build_lock: AppLock,
-    policy: BuildPolicy,
+    policy: RefreshPolicy,
     interrupts: &mut Interrupts,
 ) -> Result<AppliedApp> {
     let CliSession { data_dir, terminal } = session;
     secret_variables::record(data_dir, request.apply.app.secret_variables())?;
-    if selected.services.values().any(|service| service.build.is_some()) {
+    if selected.services.values().any(|it| it.build.is_some() || dockerfile_build(it).is_some()) {
         check_conflicts(session, &mut request, interrupts).await?;
     }
     let build_output =
-        builds::build_all(selected, &build_lock, data_dir, policy, terminal, interrupts).await?;
+        builds::build_all(selected, &build_lock, data_dir, policy.build, terminal, interrupts)
+            .await?;
+    images::keep_unselected(data_dir, &mut request.apply.app, selected).await?;
+    let image_lock = images::resolver(session, policy)
+        .resolve(&mut request.apply.app, &build_lock, interrupts)
+        .await?;
     let source_scan = sources::find(selected, data_dir);
     source_scan.warnings.iter().for_each(|warning| terminal.info(&format!("warning: {warning}")));
     published_ports::move_gateway(session, &request.apply.app).await?;
@@ -311,6 +323,7 @@ async fn apply(
     if !plan.is_empty() {
         let warn = async || warn_if_renamed(session, &client, &request.apply.app).await;
         session.with_retry(warn).await?;
+        images::collect_garbage(session, image_lock).await;
     }
     Ok(AppliedApp { client, sources: source_scan.sources, is_unchanged: plan.is_empty() })
 }

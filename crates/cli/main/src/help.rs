@@ -4,7 +4,7 @@ use clap::Command;
 
 /// The commands by heading. The headings match `docs/reference/cli.md`.
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("Run apps", &["init", "check", "up", "down", "restart", "stop", "exec", "env"]),
+    ("Run apps", &["init", "check", "up", "down", "restart", "stop", "exec", "env", "image"]),
     ("Configure and release", &["config", "secret", "cert", "release", "rollback"]),
     ("Inspect and debug", &["ps", "services", "logs", "top", "trace", "why", "route", "console"]),
     ("Events and sagas", &["event", "subscription", "projection", "saga"]),

@@ -13,8 +13,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use synod_cli_app::{
-    check, console, daemon, down, exec, init, proxy, ps, rehearse, relay, restart, rollback, route,
-    sandbox, services, test, up, why,
+    check, console, daemon, down, exec, image, init, proxy, ps, rehearse, relay, restart, rollback,
+    route, sandbox, services, test, up, why,
 };
 use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, member, migrate, receipt, roster, server, snapshot,
@@ -99,6 +99,8 @@ enum CliCommand {
     Rollback(LazyArgs<rollback::RollbackArgs>),
     /// List read models, and rebuild them while they serve
     Projection(LazyArgs<projection::ProjectionArgs>),
+    /// List, pull, load and prune container images
+    Image(LazyArgs<image::ImageArgs>),
     /// List services and their addresses
     Services(LazyArgs<services::ServicesArgs>),
     /// Show live request rates, errors, latency, CPU and memory
@@ -188,6 +190,7 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
     let data_dir = DataDir::resolve(cli.data_dir)?;
     let session = CliSession { data_dir, terminal };
     match cli.command {
+        CliCommand::Image(args) => image::run(&session, &args),
         CliCommand::Init(args) => init::run(&session, &args),
         CliCommand::Completions(args) => generate::completions(&args),
         CliCommand::Man(args) => generate::man(&session, &args),

@@ -3,7 +3,7 @@
 use axum::extract::{FromRequestParts, Path, State};
 use http::request::Parts;
 use synod_api::{ReleaseDiffParams, ReleaseList};
-use synod_releases::{Release, ReleaseDiff, ReleaseError};
+use synod_releases::{Release, ReleaseDiff, ReleaseError, UsedDigests};
 use synod_rest::{AppName, Json, Problem, ProblemKind, QueryParams, check_name, path_problem};
 
 use crate::api::AdminApi;
@@ -13,6 +13,12 @@ pub(crate) async fn list(
     AppName(app): AppName,
 ) -> Result<Json<ReleaseList>, Problem> {
     Ok(Json(ReleaseList { releases: api.deployer().releases().list(&app).await? }))
+}
+
+pub(crate) async fn list_digests(
+    State(api): State<AdminApi>,
+) -> Result<Json<UsedDigests>, Problem> {
+    Ok(Json(api.deployer().releases().used_digests().await?))
 }
 
 pub(crate) async fn show(

@@ -73,6 +73,8 @@ routes! {
         stop_service: post "/v1/apps/{app}/services/{service}/stop" => apps::stop, status(202);
     }
     "releases" {
+        /// List the images and artifacts that apps and releases use
+        list_digests: get "/v1/digests" => releases::list_digests;
         /// List an app's releases
         ///
         /// The app may be down.

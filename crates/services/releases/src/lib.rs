@@ -16,6 +16,7 @@ mod settings;
 mod store;
 #[cfg(test)]
 mod tests;
+mod used_digests;
 
 pub use diff::ReleaseDiff;
 pub use error::ReleaseError;
@@ -23,3 +24,4 @@ pub use release::{Release, ReleaseCause, ReleaseManifest, ReleaseSummary, SUMMAR
 pub use setting_diff::SettingDiff;
 pub use settings::{AppSettings, MASK};
 pub use store::{RELEASES_MAX, ReleaseDraft, ReleaseStore};
+pub use used_digests::UsedDigests;

@@ -12,6 +12,7 @@ use synod_text::truncate;
 use crate::release::{MANIFESTS, SUMMARIES, key};
 use crate::{
     AppSettings, Release, ReleaseCause, ReleaseError, ReleaseManifest, ReleaseSummary, SettingDiff,
+    UsedDigests,
 };
 
 /// The number of releases kept per app.
@@ -65,6 +66,18 @@ impl ReleaseStore {
         let all = [KeyRange::prefix(SUMMARIES)];
         let listed = list(&**self.control.store(), self.control.id().await?, &all).await?;
         listed.kvs.iter().map(|kv| Ok(ReleaseSummary::from_key_value(kv)?.1)).collect()
+    }
+
+    /// Returns the digests that apps and releases name.
+    ///
+    /// # Errors
+    /// Fails if the store fails or a record is unreadable.
+    pub async fn used_digests(&self) -> Result<UsedDigests, ReleaseError> {
+        let ranges = [synod_jobs::keys::APPS, MANIFESTS].map(KeyRange::prefix);
+        let listed = list(&**self.control.store(), self.control.id().await?, &ranges).await?;
+        let mut used = UsedDigests::default();
+        listed.kvs.iter().try_for_each(|kv| used.add(kv))?;
+        Ok(used)
     }
 
     /// Returns a release, by default the newest.

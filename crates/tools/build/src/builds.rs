@@ -6,6 +6,7 @@
 
 mod build_dir;
 mod ignore_rules;
+pub mod images;
 mod inputs;
 mod run;
 
@@ -21,6 +22,7 @@ use synod_operation::{Failure, FailureKind, Interrupts, Reporter};
 use synod_spec::{App, Service, resolve_path};
 use synod_sys::lock::{Error as LockError, LockFile};
 
+pub use crate::sources::runs_stored_copy;
 use crate::{program, sources};
 use build_dir::{BuildDir, run_paths};
 use inputs::InputExclusions;
@@ -104,7 +106,7 @@ pub async fn build_all(
 pub fn digests(app: &App) -> Result<BTreeMap<String, String>> {
     let built = app.services.values().filter(|service| service.build.is_some());
     built
-        .filter(|service| !sources::has_data_argument(service))
+        .filter(|service| !runs_stored_copy(service) && !sources::has_data_argument(service))
         .map(|service| Ok((service.name.clone(), digest_programs(service)?)))
         .collect()
 }
@@ -129,6 +131,7 @@ pub fn scan(app: &App, data_dir: &DataDir) -> BuildScan {
         scan.files.extend(inputs.files);
         scan.dirs.extend(inputs.dirs);
     }
+    images::scan(app, data_dir, &mut scan);
     scan
 }
 

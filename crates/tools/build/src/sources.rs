@@ -71,7 +71,9 @@ pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
             scan: &mut scan,
         };
         let started_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0);
-        finder.add_run();
+        if !runs_stored_copy(service) {
+            finder.add_run();
+        }
         finder.add_watched();
         let mut sources = finder.sources;
         // A file modified during the scan may have been read before the change. Record the newest
@@ -81,6 +83,12 @@ pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
         scan.sources.insert(service.name.clone(), sources);
     }
     scan
+}
+
+/// Returns whether the service runs an image or artifact, whose digest identifies its programs.
+#[must_use]
+pub fn runs_stored_copy(service: &Service) -> bool {
+    service.image().is_some() || service.artifact.is_some()
 }
 
 /// Returns the data directories of the services and the daemon.

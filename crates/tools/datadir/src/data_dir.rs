@@ -170,6 +170,11 @@ impl DataDir {
         self.path().join("member-name")
     }
 
+    /// Returns the directory of the image store.
+    pub fn images(&self) -> PathBuf {
+        self.0.join("images")
+    }
+
     pub fn socket(&self) -> PathBuf {
         self.0.join("api.sock")
     }

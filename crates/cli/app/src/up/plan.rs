@@ -28,11 +28,18 @@ use synod_term::Exit;
 
 use super::submit::{has_moved, submit};
 use super::{add_secret_notes, read_request, stale_restarts};
+use crate::images::{self, RefreshPolicy};
 use crate::{caller_env, config_sources, lost_data};
 
-pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<Exit> {
+pub(super) async fn run(
+    session: &CliSession,
+    mut app: App,
+    policy: RefreshPolicy,
+    force: bool,
+) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let stale_builds = builds::stale(&app, data_dir);
+    let image_steps = images::resolver(session, policy).plan(&mut app)?;
     let mut request = read_request(session, app.clone())?;
     let referenced_variables = caller_env::referenced_variables(&app);
     // Without a store, no daemon has run here yet.
@@ -57,6 +64,7 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
             "\n  build {service} first, and replace it if its output changes: {command}"
         ));
     }
+    text.extend(image_steps.iter().map(|step| format!("\n  {step}")));
     terminal.print(&text)?;
     Ok(Exit::Success)
 }

@@ -256,7 +256,15 @@ impl<'a> AppReloader<'a> {
         let build_lock = builds::AppLock::acquire(&watched, data_dir, terminal, interrupts).await?;
         let mut request = read_request(self.session, app)?;
         request.apply.on_save = true;
-        apply(self.session, request, &watched, build_lock, BuildPolicy::IfChanged, interrupts).await
+        apply(
+            self.session,
+            request,
+            &watched,
+            build_lock,
+            BuildPolicy::IfChanged.into(),
+            interrupts,
+        )
+        .await
     }
 
     /// Waits until the daemon responds again. Returns `false` after Ctrl-C.

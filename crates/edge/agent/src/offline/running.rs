@@ -18,6 +18,8 @@ pub struct RunningInstance {
     pub slot: u32,
     /// The job version that the instance runs.
     pub version: String,
+    /// The digests of the instance's image and artifact.
+    pub digests: Vec<String>,
     pub pid: u32,
     /// Port numbers by name.
     pub ports: BTreeMap<String, u16>,
@@ -50,6 +52,7 @@ fn read_instance(directory: &InstanceDirectory) -> Option<RunningInstance> {
     let record: AssignmentRecord = directory.assignment().ok()??;
     let start = directory.start_record().ok()??;
     Some(RunningInstance {
+        digests: record.service.digests().map(str::to_owned).collect(),
         app: record.app,
         service: record.service.name,
         id: record.instance,

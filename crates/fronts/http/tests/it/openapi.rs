@@ -109,6 +109,7 @@ async fn apps(checker: &mut ContractChecker<'_>) {
     for path in ["", "/1", "/1/diff?from=1"] {
         checker.call(&format!("GET /apps/bank/releases{path}"), 200).await;
     }
+    checker.call("GET /digests", 200).await;
     checker.call("GET /apps/bank/releases/99", 404).await;
     checker.send("POST /apps/bank/rollback", json!({ "release": 1, "plan": true }), 200).await;
     let mut changed = checker.call("GET /apps/bank/manifest", 200).await;

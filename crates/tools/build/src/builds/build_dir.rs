@@ -12,9 +12,9 @@ use synod_base::Digest;
 use synod_operation::{Interrupts, Reporter};
 use synod_spec::{App, Build, Service, Template};
 
-use super::BuildPolicy;
 use super::inputs::{BuildInputs, BuildRecord, InputExclusions};
 use super::run::run;
+use super::{BuildPolicy, runs_stored_copy};
 
 /// A directory with its build commands and the services of each command.
 pub(super) struct BuildDir<'a> {
@@ -178,13 +178,17 @@ impl<'a> BuildDir<'a> {
     }
 }
 
-/// Returns each literal word of `run` as a path relative to `dir`. The paths need not exist.
+/// Returns each literal word of `run` as a path in the artifact or `dir`. The paths need not exist.
 pub(super) fn run_paths(service: &Service) -> Vec<PathBuf> {
     let words = service.run.iter().filter_map(Template::as_literal);
-    words.map(|word| service.dir.join(word)).collect()
+    let dir = service.artifact.as_ref().map_or(&service.dir, |artifact| &artifact.path);
+    words.map(|word| dir.join(word)).collect()
 }
 
 fn program_exists(service: &Service) -> bool {
+    if runs_stored_copy(service) {
+        return service.artifact.as_ref().is_none_or(|artifact| artifact.path.exists());
+    }
     let program = service.run.first().and_then(Template::as_literal);
     let program = program.filter(|program| program.contains('/'));
     program.is_none_or(|program| service.dir.join(program).exists())

@@ -62,7 +62,7 @@ pub(super) struct InputExclusions {
 }
 
 impl FileStamp {
-    fn from_metadata(meta: &Metadata) -> Self {
+    pub(super) fn from_metadata(meta: &Metadata) -> Self {
         Self { size: meta.size(), secs: meta.mtime(), nanos: meta.mtime_nsec() }
     }
 }

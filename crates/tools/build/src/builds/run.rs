@@ -43,27 +43,47 @@ pub(super) async fn run(
     interrupts: &mut Interrupts,
 ) -> Result<()> {
     let name = &service.name;
-    if let Some(group) = find_orphan(pid_file) {
-        reporter.message("stopping a build that an earlier command left running");
-        terminate(group, async {}, interrupts).await;
-    }
+    stop_orphan(pid_file, reporter, interrupts).await;
     reporter.message(&format!("building {name}: {}", build.command));
     let mut command = Command::new("sh");
     for name in secret_variables {
         command.env_remove(name);
     }
+    command.args(["-c", &build.command]).current_dir(&service.dir);
+    run_command(name, command, build.timeout, pid_file, reporter, interrupts).await
+}
+
+pub(super) async fn stop_orphan(
+    pid_file: &Path,
+    reporter: &dyn Reporter,
+    interrupts: &mut Interrupts,
+) {
+    if let Some(group) = find_orphan(pid_file) {
+        reporter.message("stopping a build that an earlier command left running");
+        terminate(group, async {}, interrupts).await;
+    }
+}
+
+/// Runs one command of the build of the service `name`.
+pub(super) async fn run_command(
+    name: &str,
+    mut command: Command,
+    timeout: Duration,
+    pid_file: &Path,
+    reporter: &dyn Reporter,
+    interrupts: &mut Interrupts,
+) -> Result<()> {
+    let dir = command.as_std().get_current_dir().unwrap_or(Path::new(".")).to_owned();
     let mut child = command
-        .args(["-c", &build.command])
-        .current_dir(&service.dir)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .process_group(0)
         .spawn()
-        .with_context(|| format!("cannot start the build in {}", service.dir.display()))?;
+        .with_context(|| format!("cannot start the build in {}", dir.display()))?;
     let group = child.id().expect("it has not been waited for");
     write_pid_file(pid_file, group)?;
-    let outcome = supervise(&mut child, group, service, build, reporter, interrupts).await?;
+    let outcome = supervise(&mut child, group, name, timeout, reporter, interrupts).await?;
     let unchanged = "nothing was changed [SYN-0011]";
     let (kind, reason) = match outcome {
         BuildOutcome::Exited(status) if status.success() => return Ok(()),
@@ -74,7 +94,7 @@ pub(super) async fn run(
             (FailureKind::Interrupted, format!("was interrupted; {unchanged}"))
         }
         BuildOutcome::TimedOut => {
-            let timeout = humantime::format_duration(build.timeout);
+            let timeout = humantime::format_duration(timeout);
             (FailureKind::Failed, format!("exceeded its build.timeout of {timeout}; {unchanged}"))
         }
     };
@@ -85,8 +105,8 @@ pub(super) async fn run(
 async fn supervise(
     child: &mut Child,
     group: u32,
-    service: &Service,
-    build: &Build,
+    service: &str,
+    timeout: Duration,
     reporter: &dyn Reporter,
     interrupts: &mut Interrupts,
 ) -> Result<BuildOutcome> {
@@ -95,7 +115,7 @@ async fn supervise(
         biased;
         () = interrupts.next() => BuildOutcome::Interrupted,
         status = &mut running => return Ok(BuildOutcome::Exited(status?)),
-        () = tokio::time::sleep(build.timeout) => BuildOutcome::TimedOut,
+        () = tokio::time::sleep(timeout) => BuildOutcome::TimedOut,
     };
     // Keep reading the output, or SIGPIPE would kill the build before it has cleaned up.
     terminate(group, async { drop(running.await) }, interrupts).await;
@@ -137,7 +157,7 @@ fn find_orphan(pid_file: &Path) -> Option<u32> {
 
 async fn stream_output(
     child: &mut Child,
-    service: &Service,
+    service: &str,
     reporter: &dyn Reporter,
 ) -> Result<ExitStatus> {
     let stdout = child.stdout.take().expect("stdout is piped");
@@ -145,8 +165,8 @@ async fn stream_output(
     let tail = Mutex::new(Vec::new());
     let output = async {
         let (out, err) = tokio::join!(
-            print_lines(stdout, &service.name, reporter, &tail),
-            print_lines(stderr, &service.name, reporter, &tail)
+            print_lines(stdout, service, reporter, &tail),
+            print_lines(stderr, service, reporter, &tail)
         );
         out.and(err)
     };

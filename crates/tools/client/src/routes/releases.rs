@@ -2,9 +2,16 @@
 
 use http::Method;
 use synod_api::{ReleaseDiffParams, ReleaseList, RollbackBody, RollbackResponse};
-use synod_releases::{Release, ReleaseDiff};
+use synod_releases::{Release, ReleaseDiff, UsedDigests};
 
 use super::{AppClient, ResponseFuture, with_query};
+use crate::AdminClient;
+
+impl AdminClient {
+    pub fn list_digests(&self) -> ResponseFuture<'_, UsedDigests> {
+        self.fetch("/v1/digests".into())
+    }
+}
 
 impl<'a> AppClient<'a> {
     pub fn list_releases(self) -> ResponseFuture<'a, ReleaseList> {
