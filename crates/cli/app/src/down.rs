@@ -1,5 +1,7 @@
 //! `synod down`.
 
+mod volumes;
+
 use std::time::Duration;
 
 use anyhow::Result;
@@ -36,9 +38,9 @@ pub(crate) enum FirstInterrupt {
 
 /// Stop an app, or all apps.
 ///
-/// Stops every instance and returns when all have exited. The app's logs, events and `data`
-/// directories are kept, and its undelivered events and unfinished sagas are listed. A daemon that
-/// runs in the background exits with the last app.
+/// Stops every instance and returns when all have exited. The app's logs, events, volumes and
+/// `data` directories are kept, and its undelivered events and unfinished sagas are listed. A
+/// daemon that runs in the background exits with the last app.
 #[derive(Debug, Args)]
 pub struct DownArgs {
     /// The app's name or its manifest [default: the app of the nearest app.toml, in this directory
@@ -50,6 +52,10 @@ pub struct DownArgs {
     #[arg(long, conflicts_with = "app")]
     all: bool,
 
+    /// Also delete the app's volumes, even if it is already down; `data` and bind mounts are kept
+    #[arg(long)]
+    volumes: bool,
+
     /// Wait until standard input closes, then stop the app, unless the input cancelled that
     #[arg(long, hide = true)]
     when_abandoned: bool,
@@ -59,6 +65,9 @@ pub struct DownArgs {
 }
 
 pub fn run(session: &CliSession, args: &DownArgs) -> Result<Exit> {
+    if args.volumes {
+        return run_app_command(session, volumes::stop_and_remove(session, args));
+    }
     run_app_command(session, execute(session, args))
 }
 
@@ -323,18 +332,22 @@ async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str
     Ok(Exit::Success)
 }
 
+/// Returns the app that the argument or the nearest manifest names.
+fn requested_app(args: &DownArgs) -> Option<String> {
+    match &args.app {
+        Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.clone())),
+        // An invalid manifest's path matches no app, so the error lists the running ones.
+        None => LocalManifest::find()
+            .map(|manifest| manifest.app.unwrap_or_else(|| manifest.file.display().to_string())),
+    }
+}
+
 /// Returns the `running` apps that `args` selects.
 fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
     if args.all {
         return Ok(running);
     }
-    let requested = match &args.app {
-        Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.clone())),
-        // An invalid manifest's path matches no app, so the error below lists the running ones.
-        None => LocalManifest::find()
-            .map(|manifest| manifest.app.unwrap_or_else(|| manifest.file.display().to_string())),
-    };
-    match (requested, running.as_slice()) {
+    match (requested_app(args), running.as_slice()) {
         (_, []) => Err(Failure::new(FailureKind::NotFound, "no app has instances here").into()),
         (Some(app), _) if running.contains(&app) => Ok(vec![app]),
         (None, [_]) => Ok(running),
