@@ -40,6 +40,12 @@ pub(super) async fn run(
         (to_file(client, path, key_dir).await?, format!("to {}", path.display()))
     };
     session.terminal.info(&format!("saved {bytes} bytes {destination}"));
+    let volumes = session.data_dir.path().join("volumes");
+    if volumes.read_dir().is_ok_and(|mut apps| apps.next().is_some()) {
+        let volumes = volumes.display();
+        let note = format!("it holds no images and no volumes; back up {volumes} separately");
+        session.terminal.info(&note);
+    }
     match (root_key, key_dir) {
         (Some(id), None) => session.terminal.error(&format!(
             "warning: this backup lacks root key {id}, which its secrets need; keep a copy from \
