@@ -157,10 +157,10 @@ pub(super) fn issues(
             Some(Converted | NoEffect) => {}
             Some(_) if is_off(value) => {}
             Some(Listed(remedy)) => {
-                found.push(note(subject, format!("{place} is ignored"), remedy))
+                found.push(note(subject, format!("{place} is ignored"), remedy));
             }
             Some(Refused(remedy)) => {
-                found.push(refusal(format!("{place} is not supported"), remedy))
+                found.push(refusal(format!("{place} is not supported"), remedy));
             }
             None if !known().any(|(key, _)| key.starts_with(&group)) => {
                 let suggestion = did_you_mean(&path, known().map(|(key, _)| key));

@@ -130,7 +130,7 @@ impl<'a> ServiceWriter<'a> {
         match context.filter(|dir| image.is_none() || self.project.host.files.exists(dir)) {
             Some(context) => self.write_build(context, image),
             None if image.is_none() => {
-                self.refuse(self.node, "it has no `image` or `build`", "add one")
+                self.refuse(self.node, "it has no `image` or `build`", "add one");
             }
             None => self.set("image", image.map(literal)),
         }
@@ -194,7 +194,7 @@ impl<'a> ServiceWriter<'a> {
             let limit = |key| node.get(key).unwrap_or(node).text()?.parse::<i64>().ok();
             match limit("soft").zip(limit("hard")) {
                 Some((soft, hard)) => {
-                    self.set(&format!("ulimits.{}", toml::key(name)), format!("[{soft}, {hard}]"))
+                    self.set(&format!("ulimits.{}", toml::key(name)), format!("[{soft}, {hard}]"));
                 }
                 None => self.refuse(
                     node,
