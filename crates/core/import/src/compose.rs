@@ -18,49 +18,47 @@ mod variables;
 
 use std::collections::BTreeMap;
 
-use synod_yaml::{YamlNode, YamlValue};
+use synod_compose::{ComposeError, ComposeFiles, ComposeHost, ComposeProject};
 
 use crate::draft::{DraftService, ImportIssue, ManifestDraft, dns_label};
 use crate::project::Project;
 use crate::{Error, path};
 use container::Container;
-use variables::ComposeVariables;
 
-/// A parsed compose file, with its project and variables.
+/// A merged compose project, and the files around it.
 struct ComposeFile<'a> {
     project: &'a dyn Project,
-    file: &'a str,
-    root: &'a YamlNode,
-    variables: ComposeVariables,
+    model: ComposeProject<'a>,
+}
+
+impl ComposeFiles for &dyn Project {
+    fn text(&self, path: &str) -> Option<String> {
+        Project::text(*self, path)
+    }
+
+    fn exists(&self, path: &str) -> bool {
+        self.has(path)
+    }
 }
 
 pub(crate) fn read(
     project: &dyn Project,
     file: &str,
-    text: &str,
     draft: &mut ManifestDraft,
 ) -> Result<(), Error> {
-    let malformed = |(line, message)| Error::Malformed { file: file.to_owned(), line, message };
-    let root = YamlNode::parse(text).map_err(malformed)?;
-    let services = root.get("services").map(YamlNode::entries).unwrap_or_default();
-    if services.is_empty() {
-        let message = "has no `services`; if it uses `include`, name an included file".to_owned();
-        return Err(malformed((root.line, message)));
+    // The manifest must not depend on the caller's variables.
+    let host =
+        ComposeHost { files: &project, root: &project.root(), environment: &BTreeMap::new() };
+    let model = ComposeProject::load(host, file)
+        .map_err(|ComposeError { file, line, message }| Error::Malformed { file, line, message })?;
+    if let Some(name) = &model.declared_name {
+        draft.app = dns_label(name);
     }
-    let variables = ComposeVariables::load(project, path::parent(file));
-    let compose = ComposeFile { project, file, root: &root, variables };
-    if let Some(name) = root.get_text("name") {
-        draft.app = dns_label(&compose.variables.resolve(name));
-    }
-    draft.issues = compose.unread_file_issues();
+    let compose = ComposeFile { project, model };
+    draft.issues = compose.file_issues(file);
     let mut containers = Vec::new();
-    for (name, node) in services {
-        containers.push(Container::read(
-            &compose,
-            name,
-            resolve_extends(node, services, 0),
-            draft,
-        )?);
+    for (name, node) in compose.model.services() {
+        containers.push(Container::read(&compose, name, node.clone(), draft)?);
     }
     choose_profiles(&compose, &mut draft.services);
     for container in &containers {
@@ -72,13 +70,9 @@ pub(crate) fn read(
 }
 
 impl ComposeFile<'_> {
-    fn location(&self, node: &YamlNode) -> String {
-        format!("{}:{}", self.file, node.line)
-    }
-
-    /// Resolves a path in the compose file, relative to the project root.
-    fn path(&self, text: &str) -> String {
-        path::join(path::parent(self.file), &self.variables.resolve(text))
+    /// Returns a variable of `.env`, unless it is empty.
+    fn variable(&self, name: &str) -> Option<&str> {
+        self.model.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
     /// Returns a service's variables: its env files, overridden by its `env`.
@@ -87,63 +81,31 @@ impl ComposeFile<'_> {
         texts.flat_map(|text| variables::parse_file(&text)).chain(service.env.clone()).collect()
     }
 
-    /// Reports files that Compose would read but the import does not.
-    fn unread_file_issues(&self) -> Vec<ImportIssue> {
-        let issue = |name: String, remedy: &str| ImportIssue {
-            subject: self.file.to_owned(),
-            problem: format!("{name} is not read"),
+    /// Reports the parts of the project that are not read.
+    fn file_issues(&self, file: &str) -> Vec<ImportIssue> {
+        let issue = |problem, remedy: &str| ImportIssue {
+            subject: file.to_owned(),
+            problem,
             remedy: remedy.to_owned(),
         };
-        let stem = self.file.rsplit_once('.').map_or(self.file, |(stem, _)| stem);
-        let overrides = ["yaml", "yml"].map(|extension| format!("{stem}.override.{extension}"));
-        let overrides = overrides.into_iter().filter(|file| self.project.has(file));
-        let included =
-            self.root.get("include").map(|node| format!("`include` ({})", self.location(node)));
-        let merge_remedy = "save the output of `docker compose config --no-interpolate`, and give that file to \
-                     `synod init --force --from`";
-        let dotenv =
-            Some(self.path(".env")).filter(|file| file != ".env" && self.project.has(file));
-        let link_remedy =
+        let errors = self.model.errors.iter().map(|error| {
+            issue(format!("{}:{} is not read", error.file, error.line), &error.message)
+        });
+        let dotenv = Some(path::join(path::parent(file), ".env"))
+            .filter(|file| file != ".env" && self.project.has(file));
+        let remedy =
             "`synod up` reads the .env beside app.toml; move the file there, or link to it";
-        let others = overrides.chain(included).map(|name| issue(name, merge_remedy));
-        others.chain(dotenv.map(|file| issue(file, link_remedy))).collect()
+        errors.chain(dotenv.map(|file| issue(format!("{file} is not read"), remedy))).collect()
     }
-}
-
-/// Merges in the service that `node` extends, if that is in the same file.
-fn resolve_extends(node: &YamlNode, services: &[(String, YamlNode)], depth: usize) -> YamlNode {
-    let base = node.get("extends").filter(|extends| extends.get("file").is_none());
-    let base = base.and_then(|extends| extends.text().or(extends.get_text("service")));
-    let base = services.iter().find(|(name, _)| Some(name.as_str()) == base);
-    let Some((_, base)) = base.filter(|_| depth < services.len()) else { return node.clone() };
-    let mut entries = resolve_extends(base, services, depth + 1).entries().to_vec();
-    for (key, own_value) in node.entries().iter().filter(|(key, _)| key != "extends") {
-        let inherited = entries.iter().position(|(inherited_key, _)| inherited_key == key);
-        let inherited = inherited.map(|index| entries.remove(index).1);
-        let is_appended =
-            ["env_file", "environment", "expose", "ports", "volumes"].contains(&&**key);
-        let value = match inherited.filter(|_| is_appended && !own_value.overrides_inherited()) {
-            Some(inherited) => YamlValue::List([inherited.items(), own_value.items()].concat()),
-            None => own_value.value.clone(),
-        };
-        entries.push((key.clone(), YamlNode { value, ..own_value.clone() }));
-    }
-    YamlNode { value: YamlValue::Map(entries), ..node.clone() }
 }
 
 /// Enables the services of the profiles in `COMPOSE_PROFILES` unconditionally. Enables all services
 /// if none would run otherwise.
 fn choose_profiles(compose: &ComposeFile, services: &mut [DraftService]) {
-    let active_profiles: Vec<String> = compose
-        .variables
-        .get("COMPOSE_PROFILES")
-        .iter()
-        .flat_map(|list| list.split(','))
-        .map(dns_label)
-        .collect();
+    let active = compose.model.active_profiles(None);
     let runs = |service: &DraftService| {
         service.profiles.is_empty()
-            || service.profiles.iter().any(|profile| active_profiles.contains(profile))
+            || active.iter().any(|name| *name == "*" || service.profiles.contains(&dns_label(name)))
     };
     let none_runs = !services.iter().any(|service| runs(service) && !service.is_disabled);
     for service in services.iter_mut().filter(|service| !service.profiles.is_empty()) {

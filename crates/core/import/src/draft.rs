@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
+pub(crate) use synod_compose::dns_label;
+
 use crate::command::RunCommand;
 use crate::path;
 use crate::project::Project;
-
-/// Leaves room for a suffix within the 40 characters of a name.
-const NAME_LEN_MAX: usize = 32;
 
 pub(crate) struct ManifestDraft {
     pub(crate) app: String,
@@ -39,6 +38,8 @@ pub(crate) struct DraftService {
     pub(crate) is_disabled: bool,
     pub(crate) profiles: Vec<String>,
     pub(crate) is_task: bool,
+    /// Whether the service stays down after it exits with success.
+    pub(crate) may_finish: bool,
     pub(crate) dir: String,
     pub(crate) build: Option<String>,
     pub(crate) run: Option<RunCommand>,
@@ -193,17 +194,6 @@ impl DraftService {
     }
 }
 
-/// Converts `text` to a valid manifest name.
-pub(crate) fn dns_label(text: &str) -> String {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let mut name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
-    if !name.starts_with(|first: char| first.is_ascii_lowercase()) {
-        name.insert_str(0, "app-");
-    }
-    name.truncate(NAME_LEN_MAX);
-    name.trim_end_matches('-').to_owned()
-}
-
 pub(crate) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let name = dns_label(wanted);
     let numbered = (2..).map(|number| format!("{name}-{number}"));
@@ -221,7 +211,7 @@ mod tests {
             ("My_Shop.v2", "my-shop-v2"),
             ("@acme/api", "acme-api"),
             ("2048", "app-2048"),
-            ("商店", "app"),
+            ("商店", "app-1c1465"),
         ] {
             assert_eq!(dns_label(text), name);
         }

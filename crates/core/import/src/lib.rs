@@ -12,7 +12,6 @@ mod dockerfile;
 mod draft;
 mod listen_port;
 mod packages;
-mod path;
 mod procfile;
 mod project;
 mod render;
@@ -22,6 +21,7 @@ pub use draft::ImportIssue;
 pub use project::{Project, ProjectEntry};
 
 use draft::ManifestDraft;
+use synod_compose::path;
 
 /// The files that list a project's services, in search order.
 const SERVICE_FILES: [&str; 6] = [
@@ -110,6 +110,6 @@ fn read(project: &dyn Project, file: &str, draft: &mut ManifestDraft) -> Result<
     } else if stack::is_package_file(name) {
         packages::read(project, path::parent(file), draft).map(drop)
     } else {
-        compose::read(project, file, &text, draft)
+        compose::read(project, file, draft)
     }
 }

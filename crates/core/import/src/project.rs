@@ -50,6 +50,9 @@ const SOURCES_LEN_MAX: usize = 4 << 20;
 /// A project's files and the machine's programs. Paths are relative to the project's root
 /// directory, which is `.`.
 pub trait Project {
+    /// Returns the absolute path of the root directory.
+    fn root(&self) -> String;
+
     /// Reads a file, replacing invalid bytes with U+FFFD. Returns `None` if it is missing or too
     /// large.
     fn text(&self, path: &str) -> Option<String>;

@@ -1,11 +1,9 @@
 //! Renders a draft as commented TOML.
 
-use std::fmt::Write;
+use synod_compose::toml::{comment, key, list, string};
 
 use crate::command::{RunCommand, escape_references};
 use crate::draft::{DraftPort, DraftService, ImportIssue, ManifestDraft};
-
-const WIDTH: usize = 100;
 
 pub(crate) fn manifest(draft: &ManifestDraft) -> String {
     let intro = format!("Written by `synod init` from {}. `synod check` checks it.", draft.source);
@@ -61,6 +59,7 @@ fn keys(service: &DraftService) -> Vec<String> {
         ("instances", service.instances.map(|count| count.to_string())),
         ("needs", list(service.needs.iter().map(|name| string(name)))),
         ("health.ready", text(&service.ready)),
+        ("restart.when", (service.may_finish && !service.is_task).then(|| string("on-failure"))),
         ("stop.signal", text(&service.stop_signal)),
         ("stop.grace", text(&service.stop_grace)),
         ("env_file", list(service.env_files.iter().map(path))),
@@ -110,49 +109,6 @@ fn fits_multiline_literal(script: &str) -> bool {
         && !script.contains(|c: char| c.is_control() && c != '\n')
 }
 
-/// Renders an array, or returns `None` if it is empty.
-fn list(items: impl Iterator<Item = String>) -> Option<String> {
-    let items: Vec<String> = items.collect();
-    (!items.is_empty()).then(|| format!("[{}]", items.join(", ")))
-}
-
-fn key(name: &str) -> String {
-    let is_bare = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
-    if is_bare && !name.is_empty() { name.to_owned() } else { string(name) }
-}
-
-/// Renders a single-line TOML string.
-fn string(text: &str) -> String {
-    if text.contains(['"', '\\']) && !text.contains(|c: char| c == '\'' || c.is_control()) {
-        return format!("'{text}'");
-    }
-    let mut quoted = String::from('"');
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            '\n' => quoted.push_str("\\n"),
-            c if c.is_control() => {
-                write!(quoted, "\\u{:04X}", u32::from(c)).expect("writing to a String cannot fail");
-            }
-            c => quoted.push(c),
-        }
-    }
-    quoted + "\""
-}
-
 fn todo_comment(issue: &ImportIssue) -> String {
     comment(&format!("TODO: {}; {}.", issue.problem, issue.remedy), "  ")
-}
-
-/// Wraps arbitrary text into comment lines, and indents all but the first.
-fn comment(text: &str, indent: &str) -> String {
-    let mut lines = vec![String::from("#")];
-    let words = text.split(|c: char| c.is_whitespace() || c.is_control());
-    for word in words.filter(|word| !word.is_empty()) {
-        match lines.last_mut().filter(|line| line.len() + word.len() < WIDTH || line.len() == 1) {
-            Some(line) => *line += &format!(" {word}"),
-            None => lines.push(format!("# {indent}{word}")),
-        }
-    }
-    lines.join("\n") + "\n"
 }

@@ -46,6 +46,10 @@ impl ProjectDir {
 }
 
 impl Project for ProjectDir {
+    fn root(&self) -> String {
+        self.0.to_string_lossy().into_owned()
+    }
+
     fn text(&self, path: &str) -> Option<String> {
         let path = self.0.join(path);
         // Reading a FIFO could block forever.

@@ -136,7 +136,7 @@ impl ContainerHost {
             let value = |matched: &Captures| {
                 let (name, default) =
                     (&matched[1], matched.get(2).map_or("", |text| text.as_str()));
-                match compose.variables.get(name) {
+                match compose.variable(name) {
                     Some(value) if self.appears_in(name, value) && is_plain_address(value) => {
                         value.to_owned()
                     }

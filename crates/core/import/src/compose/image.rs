@@ -1,6 +1,6 @@
 //! Maps images of databases and brokers to locally installed servers.
 
-use synod_yaml::YamlNode;
+use synod_compose::ComposeNode;
 
 use super::mounts::{DATA_DIR, Mounts};
 use super::{ComposeFile, postgres, program};
@@ -102,7 +102,7 @@ impl KnownServer {
     pub(super) fn configure(
         &self,
         compose: &ComposeFile,
-        node: &YamlNode,
+        node: &ComposeNode,
         mounts: &mut Mounts,
         service: &mut DraftService,
         draft: &mut ManifestDraft,
@@ -119,7 +119,7 @@ impl KnownServer {
             service.comment("It refuses to run as root. Remove `user` where Synod is not root.");
         }
         // Take the options from the container's command, and rewrite their paths.
-        let words = node.get("command").map(|command| program::words(compose, command));
+        let words = node.get("command").map(program::words);
         service.run = words
             .map(|words| words.into_iter().skip_while(|word| !word.starts_with('-')).collect())
             .and_then(RunCommand::from_words);
@@ -165,7 +165,7 @@ impl KnownServer {
     fn report_image_features(
         &self,
         compose: &ComposeFile,
-        node: &YamlNode,
+        node: &ComposeNode,
         service: &mut DraftService,
     ) {
         let is_account =
@@ -182,11 +182,11 @@ impl KnownServer {
             );
             service.add_issue(problem, remedy);
         }
-        let image = compose.variables.resolve(node.get_text("image").unwrap_or_default());
+        let image = node.get_text("image").unwrap_or_default();
         let plain = ["mariadb", "mongodb", "postgres", "postgresql", "redis"];
-        let is_plain = plain.contains(&image_name(&image))
+        let is_plain = plain.contains(&image_name(image))
             || self.images.len() == 1
-            || image_name(&image) == "mongo";
+            || image_name(image) == "mongo";
         if !is_plain && !image.is_empty() {
             let problem = format!("the image {image} is not a plain {}", self.program);
             service.add_issue(problem, "if the app needs what the image adds, install that too");

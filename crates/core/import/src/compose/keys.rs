@@ -1,8 +1,7 @@
 //! Accounts for every key of a compose service: it is imported, noted as unnecessary, or reported.
 
-use synod_yaml::YamlNode;
+use synod_compose::ComposeNode;
 
-use super::ComposeFile;
 use crate::draft::DraftService;
 
 const IMPORTED: [&str; 20] = [
@@ -46,34 +45,33 @@ const UNNECESSARY: [&str; 15] = [
     "tty",
 ];
 
-pub(super) fn report(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
-    let deploy = node.get("deploy").map(YamlNode::entries).unwrap_or_default();
+pub(super) fn report(node: &ComposeNode, service: &mut DraftService) {
+    let deploy = node.get("deploy").map(ComposeNode::entries).unwrap_or_default();
     let keys = node.entries().iter().chain(deploy.iter().filter(|(key, _)| key != "replicas"));
     let is_unhandled =
-        |(key, _): &&(String, YamlNode)| !IMPORTED.contains(&&**key) && !key.starts_with("x-");
+        |(key, _): &&(String, ComposeNode)| !IMPORTED.contains(&&**key) && !key.starts_with("x-");
     let mut unnecessary = Vec::new();
     for (key, value) in keys.filter(is_unhandled) {
         if UNNECESSARY.contains(&&**key) {
-            unnecessary.push(key.as_str());
+            let is_imported = key.starts_with("restart") && service.may_finish;
+            unnecessary.extend((!is_imported).then_some(key.as_str()));
         } else if key != "user" || service.user.is_none() {
             service.add_issue(
-                format!("`{key}` ({}) is not carried over", compose.location(value)),
+                format!("`{key}` ({}) is not carried over", value.location()),
                 remedy(key),
             );
         }
     }
     if let Some(arguments) = node.get("build").and_then(|build| build.get("args")) {
-        let problem = format!("`build.args` ({}) is not carried over", compose.location(arguments));
+        let problem = format!("`build.args` ({}) is not carried over", arguments.location());
         service.add_issue(
             problem,
             "if the build needs them, put NAME=VALUE before its commands in `build`",
         );
     }
-    let is_udp = |port: &&YamlNode| {
-        port.text().or(port.get_text("protocol")).is_some_and(|text| text.ends_with("udp"))
-    };
+    let is_udp = |port: &&ComposeNode| port.get_text("protocol") == Some("udp");
     for port in node.get_items("ports").iter().filter(is_udp) {
-        let problem = format!("its UDP port ({}) is not carried over", compose.location(port));
+        let problem = format!("its UDP port ({}) is not carried over", port.location());
         service.add_issue(problem, "the program opens it on this machine by itself");
     }
     if !unnecessary.is_empty() {
@@ -83,10 +81,7 @@ pub(super) fn report(compose: &ComposeFile, node: &YamlNode, service: &mut Draft
 
 fn remedy(key: &str) -> &'static str {
     match key {
-        "cpu_shares" | "cpus" | "mem_limit" | "mem_reservation" | "resources" => {
-            "Synod sets no CPU or memory limits yet"
-        }
-        "extends" => "copy the keys of the other file here",
+        "cpu_shares" | "cpus" | "mem_limit" | "mem_reservation" | "resources" => "set `resources`",
         "extra_hosts" => "use the addresses themselves; host.docker.internal is 127.0.0.1",
         "ulimits" => "set them with `ulimit` in the shell that calls `synod up`",
         "user" => "set `user` to a user of this machine if Synod runs as root",

@@ -1,6 +1,6 @@
 //! Maps the container paths of volumes, secrets and configs to host paths.
 
-use synod_yaml::YamlNode;
+use synod_compose::ComposeNode;
 
 use super::ComposeFile;
 use crate::command::RunCommand;
@@ -39,13 +39,13 @@ impl Mounts {
     /// Reads the mounts of a container that has the project's `dir` at `workdir`.
     pub(super) fn read(
         compose: &ComposeFile,
-        node: &YamlNode,
+        node: &ComposeNode,
         dir: Option<&str>,
         workdir: Option<&str>,
     ) -> Self {
-        let mut mounts = volumes(compose, node);
-        mounts.extend(file_mounts(compose, node, "secrets", "/run/secrets"));
-        mounts.extend(file_mounts(compose, node, "configs", "/"));
+        let mut mounts = volumes(node);
+        mounts.extend(file_mounts(compose, node, "secrets"));
+        mounts.extend(file_mounts(compose, node, "configs"));
         let workdir_mapping = workdir.map(str::to_owned).zip(dir.map(str::to_owned));
         for mount in &mut mounts {
             // Sources mounted over their copy in the image, and package volumes, need no mapping.
@@ -67,8 +67,8 @@ impl Mounts {
     }
 
     /// Returns the project directory that is mounted at `dir`.
-    pub(super) fn source_of(compose: &ComposeFile, node: &YamlNode, dir: &str) -> Option<String> {
-        volumes(compose, node).into_iter().find_map(|mount| match mount.source {
+    pub(super) fn source_of(node: &ComposeNode, dir: &str) -> Option<String> {
+        volumes(node).into_iter().find_map(|mount| match mount.source {
             MountSource::Path(source) => Some(path::join(&source, strip_dir(dir, &mount.target)?)),
             _ => None,
         })
@@ -160,39 +160,29 @@ impl Mounts {
     }
 }
 
-fn volumes(compose: &ComposeFile, node: &YamlNode) -> Vec<Mount> {
-    let mount = |volume: &YamlNode| {
-        let resolved = |text: Option<&str>| text.map(|text| compose.variables.resolve(text));
-        let (source, target) = match resolved(volume.text()) {
-            // An anonymous volume only masks part of another mount.
-            Some(text) => text.split_once(':').map(|(source, rest)| {
-                (source.to_owned(), rest.split(':').next().unwrap_or(rest).to_owned())
-            })?,
-            None => resolved(volume.get_text("source")).zip(resolved(volume.get_text("target")))?,
-        };
-        let source = match source {
-            home if home.starts_with('~') => MountSource::External,
-            file if file.starts_with(['.', '/']) => {
-                MountSource::Path(path::join(path::parent(compose.file), &file))
-            }
+fn volumes(node: &ComposeNode) -> Vec<Mount> {
+    let mount = |volume: &ComposeNode| {
+        // An anonymous volume only masks part of another mount.
+        let source = match (volume.get_text("type")?, volume.get_text("source")?) {
+            ("bind", home) if home.starts_with('~') => MountSource::External,
+            ("bind", file) => MountSource::Path(file.to_owned()),
             _ => MountSource::Volume,
         };
-        let (target, location) = (path::join("/", &target), compose.location(volume));
-        Some(Mount { target, source, location, is_handled: false })
+        let target = volume.get_text("target")?.to_owned();
+        Some(Mount { target, source, location: volume.location(), is_handled: false })
     };
     node.get_items("volumes").iter().filter_map(mount).collect()
 }
 
-/// Reads `secrets` or `configs`, which are mounted in `dir` by default.
-fn file_mounts(compose: &ComposeFile, node: &YamlNode, key: &str, dir: &str) -> Vec<Mount> {
-    let mount = |used: &YamlNode| {
-        let name = used.text().or(used.get_text("source"))?;
-        let file = compose.root.get(key).and_then(|all| all.get(name)?.get_text("file"));
+/// Reads `secrets` or `configs`.
+fn file_mounts(compose: &ComposeFile, node: &ComposeNode, key: &str) -> Vec<Mount> {
+    let mount = |used: &ComposeNode| {
+        let name = used.get_text("source")?;
+        let file = compose.model.root.get(key).and_then(|all| all.get(name)?.get_text("file"));
         Some(Mount {
-            target: path::join(dir, used.get_text("target").unwrap_or(name)),
-            source: file
-                .map_or(MountSource::External, |file| MountSource::Path(compose.path(file))),
-            location: compose.location(used),
+            target: used.get_text("target")?.to_owned(),
+            source: file.map_or(MountSource::External, |file| MountSource::Path(file.to_owned())),
+            location: used.location(),
             is_handled: false,
         })
     };

@@ -1,9 +1,9 @@
 //! The origin of a container's files: a Dockerfile with sources, or an image.
 
-use synod_yaml::YamlNode;
+use synod_compose::ComposeNode;
 
-use super::ComposeFile;
 use super::mounts::{Mounts, is_url_variable};
+use super::{ComposeFile, variables};
 use crate::command::escape_references;
 use crate::dockerfile::{self, DockerStage};
 use crate::draft::DraftService;
@@ -23,28 +23,27 @@ pub(super) struct ContainerOrigin {
 }
 
 impl ContainerOrigin {
-    pub(super) fn read(compose: &ComposeFile, node: &YamlNode) -> Self {
-        let working_dir = node.get_text("working_dir").map(|dir| compose.variables.resolve(dir));
+    pub(super) fn read(compose: &ComposeFile, node: &ComposeNode) -> Self {
+        let working_dir = node.get_text("working_dir").map(str::to_owned);
         let has_own_command = node.get("command").or(node.get("entrypoint")).is_some();
         let Some(build) = node.get("build") else {
-            let stage = DockerStage::from_image(
-                compose.variables.resolve(node.get_text("image").unwrap_or("")),
-            );
-            let dir = working_dir.as_ref().and_then(|dir| Mounts::source_of(compose, node, dir));
+            let stage = DockerStage::from_image(node.get_text("image").unwrap_or("").to_owned());
+            let dir = working_dir.as_ref().and_then(|dir| Mounts::source_of(node, dir));
             return Self { dir, workdir: working_dir, dockerfile: None, has_own_command, stage };
         };
-        let context = compose.path(build.text().or(build.get_text("context")).unwrap_or("."));
-        let file = compose.variables.resolve(build.get_text("dockerfile").unwrap_or("Dockerfile"));
-        let file = path::join(&context, &file);
-        let inline = build.get_text("dockerfile_inline").map(str::to_owned);
+        let context = build.get_text("context").unwrap_or(".");
+        let file = path::join(context, build.get_text("dockerfile").unwrap_or("Dockerfile"));
+        let inline = build
+            .get("dockerfile_inline")
+            .and_then(ComposeNode::interpolated)
+            .map(variables::redact);
         let text = inline.or_else(|| compose.project.text(&file)).unwrap_or_default();
-        let target = build.get_text("target").map(|target| compose.variables.resolve(target));
-        let stage = dockerfile::parse_stage(&text, target.as_deref());
+        let stage = dockerfile::parse_stage(&text, build.get_text("target"));
         // In a monorepo the context is often the root, so prefer the Dockerfile's directory.
         let has_package = |dir: &&str| {
             LanguageStack::detect_all(compose.project, dir).is_ok_and(|all| !all.is_empty())
         };
-        let dir = Some(path::parent(&file)).filter(has_package).unwrap_or(&context).to_owned();
+        let dir = Some(path::parent(&file)).filter(has_package).unwrap_or(context).to_owned();
         let workdir = stage.workdir.clone().or(working_dir);
         Self { dir: Some(dir), workdir, dockerfile: Some(file), has_own_command, stage }
     }
@@ -72,13 +71,8 @@ impl ContainerOrigin {
 
     /// Reports a different `working_dir`: a service runs in the package directory where it is
     /// built.
-    pub(super) fn report_working_dir(
-        &self,
-        compose: &ComposeFile,
-        node: &YamlNode,
-        service: &mut DraftService,
-    ) {
-        let dir = node.get_text("working_dir").map(|dir| compose.variables.resolve(dir));
+    pub(super) fn report_working_dir(&self, node: &ComposeNode, service: &mut DraftService) {
+        let dir = node.get_text("working_dir").map(str::to_owned);
         if let Some(dir) = dir.filter(|dir| Some(dir) != self.workdir.as_ref()) {
             let problem = format!("its container works in {dir}, but it starts in {}", service.dir);
             service.add_issue(problem, "correct the paths in `run`, or begin it with `cd`");

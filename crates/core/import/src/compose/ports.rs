@@ -1,6 +1,6 @@
 //! Finds a container's ports, and assigns a port to its process.
 
-use synod_yaml::YamlNode;
+use synod_compose::ComposeNode;
 
 use super::origin::ContainerOrigin;
 use super::{ComposeFile, health};
@@ -17,16 +17,19 @@ pub(super) struct ContainerPorts {
 }
 
 impl ContainerPorts {
-    pub(super) fn read(compose: &ComposeFile, node: &YamlNode, stage: &DockerStage) -> Self {
-        let port = |item: &YamlNode| {
-            let text = compose.variables.resolve(item.text().or(item.get_text("target"))?);
-            let inner = text.rsplit(':').next()?.trim_end_matches("/tcp").split('-').next()?;
-            Some((inner.parse().ok()?, compose.location(item)))
+    pub(super) fn read(node: &ComposeNode, stage: &DockerStage) -> Self {
+        let port = |item: &ComposeNode| {
+            let text = item.text().or(item.get_text("target"))?;
+            let inner = text.trim_end_matches("/tcp").split('-').next()?;
+            Some((inner.parse().ok()?, item.location()))
         };
         let listed = ["ports", "expose"].into_iter().flat_map(|key| node.get_items(key));
-        let mut ports: Vec<(u16, String)> = listed.filter_map(port).collect();
+        let mut ports: Vec<(u16, String)> = listed
+            .filter(|item| item.get_text("protocol") != Some("udp"))
+            .filter_map(port)
+            .collect();
         if ports.is_empty() {
-            ports.extend(health::port(node).map(|(port, test)| (port, compose.location(test))));
+            ports.extend(health::port(node).map(|(port, test)| (port, test.location())));
         }
         if ports.is_empty() {
             ports.extend(stage.exposed.iter().map(|port| (*port, "EXPOSE".to_owned())));

@@ -1,10 +1,10 @@
 //! The command of a service that is built from the project's own sources.
 
-use synod_yaml::{YamlNode, YamlValue};
+use synod_compose::{ComposeNode, WordSplitting};
 
 use super::mounts::Mounts;
 use super::origin::ContainerOrigin;
-use super::{ComposeFile, steps};
+use super::{ComposeFile, steps, variables};
 use crate::command::{RunCommand, regex};
 use crate::dockerfile::{DockerStage, image_name};
 use crate::draft::DraftService;
@@ -23,29 +23,30 @@ const BASE_IMAGES: [&str; 14] = [
 /// Sets the service's directory, build and command. Returns how it serves requests, if known.
 pub(super) fn configure(
     compose: &ComposeFile,
-    node: &YamlNode,
+    node: &ComposeNode,
     origin: &ContainerOrigin,
     mounts: &mut Mounts,
     service: &mut DraftService,
 ) -> Result<ServingMode, Error> {
     let project = compose.project;
-    let stacks = match &origin.dir {
+    let mut stacks = match &origin.dir {
         Some(dir) if project.entries(dir).is_empty() => {
-            let problem = format!("its sources are not in {dir} ({})", compose.location(node));
+            let problem = format!("its sources are not in {dir} ({})", node.location());
             service.disable(problem, "put them there, and run `synod init --force`");
             return Ok(ServingMode::NotDetected);
         }
         Some(dir) => LanguageStack::detect_all(project, dir)?,
         None => Vec::new(),
     };
+    stacks.retain(|stack| is_used_by(stack, &origin.stage, node));
     service.dir = origin.dir.clone().unwrap_or_else(|| ".".to_owned());
     let is_project_code =
         origin.dockerfile.is_some() || BASE_IMAGES.contains(&image_name(&origin.stage.base));
     // Ignore the command of a proxy image: it starts the web server, not the project's code.
     let is_proxy = PROXY_IMAGES.contains(&image_name(&origin.stage.base));
     let is_unbuilt = origin.stage.copies_build && stacks.is_empty();
-    let container_command = command(compose, node, &origin.stage)
-        .filter(|_| is_project_code && !is_proxy && !is_unbuilt);
+    let container_command =
+        command(node, &origin.stage).filter(|_| is_project_code && !is_proxy && !is_unbuilt);
     let detected_program = stacks.iter().find_map(|stack| {
         let is_named = |name: &Option<String>| name.as_deref() == Some(&service.name);
         let named = stack.programs.iter().find(|program| is_named(&program.name));
@@ -53,6 +54,16 @@ pub(super) fn configure(
     });
     let mut serving_mode = ServingMode::NotDetected;
     match (container_command, detected_program) {
+        (Some(run), _)
+            if run.program().is_some_and(|word| word.starts_with('-'))
+                && !stacks.iter().any(LanguageStack::is_compiled) =>
+        {
+            service.run = Some(run);
+            service.disable(
+                "its command has only the arguments for its image's entry point",
+                "begin `run` with the program",
+            );
+        }
         (Some(run), detected_program)
             if !detected_program.is_some_and(|(stack, _)| stack.is_compiled()) =>
         {
@@ -72,19 +83,32 @@ pub(super) fn configure(
             serving_mode = program.serving_mode;
             report_arguments(container_command.as_ref(), service);
         }
-        (_, None) => disable_unsupported(compose, node, origin, service),
+        (_, None) => disable_unsupported(node, origin, service),
     }
     if service.run.is_some() {
         steps::import(origin, service);
         match_language_version(compose, &origin.stage.base, service);
-        origin.report_working_dir(compose, node, service);
+        origin.report_working_dir(node, service);
     }
     Ok(serving_mode)
 }
 
+/// Returns whether a container uses `stack`. A build context may also hold other services' packages.
+fn is_used_by(stack: &LanguageStack, stage: &DockerStage, node: &ComposeNode) -> bool {
+    let image_commands = stage.entrypoint.iter().chain(&stage.cmd).map(|run| run.texts().join(" "));
+    let mut texts = vec![stage.base.clone(), node.get_texts("command").join(" ")];
+    texts.extend(stage.steps.iter().map(|(_, step)| step.clone()).chain(image_commands));
+    let mentions = |pattern| regex(pattern).is_match(&texts.join(" "));
+    match (stack.file, image_name(&stage.base)) {
+        ("package.json", image) => image.is_empty() || mentions(r"(?i)node|np[mx]|yarn|\bbun\b"),
+        ("pyproject.toml" | "requirements.txt", "node") => mentions(r"\b(pip|poetry|python|uv)"),
+        _ => true,
+    }
+}
+
 /// Returns the compose file's `entrypoint` and `command`, or else the Dockerfile's.
-fn command(compose: &ComposeFile, node: &YamlNode, stage: &DockerStage) -> Option<RunCommand> {
-    let from_compose = |key| node.get(key).map(|node| words(compose, node));
+fn command(node: &ComposeNode, stage: &DockerStage) -> Option<RunCommand> {
+    let from_compose = |key| node.get(key).map(words);
     let (entrypoint, command) = (from_compose("entrypoint"), from_compose("command"));
     let from_image = |command: &Option<RunCommand>| match command {
         Some(RunCommand::Shell(script)) => vec!["sh".to_owned(), "-c".to_owned(), script.clone()],
@@ -105,26 +129,19 @@ fn command(compose: &ComposeFile, node: &YamlNode, stage: &DockerStage) -> Optio
 }
 
 /// Returns a command's words. Compose splits a string as a shell would, but runs no shell.
-pub(super) fn words(compose: &ComposeFile, node: &YamlNode) -> Vec<String> {
-    let words = match &node.value {
-        YamlValue::Text(text) => shlex::split(text).unwrap_or_else(|| vec![text.clone()]),
-        _ => node.items().iter().filter_map(YamlNode::text).map(str::to_owned).collect(),
-    };
+pub(super) fn words(node: &ComposeNode) -> Vec<String> {
+    let words = node.words(WordSplitting::KeepVariables).map(|command| command.words);
+    let words = words.unwrap_or_else(|| Vec::from_iter(node.interpolated().cloned()));
     // `[""]` disables an image's entrypoint.
-    let words = words.iter().skip_while(|word| word.is_empty());
-    words.map(|word| compose.variables.template(word)).collect()
+    let words = words.iter().map(variables::template);
+    words.skip_while(String::is_empty).collect()
 }
 
-fn disable_unsupported(
-    compose: &ComposeFile,
-    node: &YamlNode,
-    origin: &ContainerOrigin,
-    service: &mut DraftService,
-) {
-    let (image, location) = (&origin.stage.base, compose.location(node));
+fn disable_unsupported(node: &ComposeNode, origin: &ContainerOrigin, service: &mut DraftService) {
+    let (image, location) = (&origin.stage.base, node.location());
     let (problem, remedy) = match &origin.dir {
         _ if PROXY_IMAGES.contains(&image_name(&origin.stage.base)) => (
-            format!("it runs the image {image} ({location}), and Synod runs no containers"),
+            format!("it runs the image {image} ({location}), which needs a container"),
             "the gateway replaces a reverse proxy: write its rules as [route.NAME]. To serve \
              files, install the server and set `run`",
         ),
@@ -136,7 +153,7 @@ fn disable_unsupported(
             (format!("it has no image and no build ({location})"), "set `run`")
         }
         _ => (
-            format!("it runs the image {image} ({location}), and Synod runs no containers"),
+            format!("it runs the image {image} ({location}), which needs a container"),
             "install the program and set `run`, or run it elsewhere and give its address to the \
              other services",
         ),

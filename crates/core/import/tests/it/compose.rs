@@ -131,7 +131,6 @@ services:
   mongo: {image: mongo}
 ";
     let issues = [
-        "compose.override.yml is not read",
         "proxy: it runs the image nginx (compose.yaml:3)",
         "web: `cap_add` (compose.yaml:9) is not carried over",
         "web: it uses the address of search",
@@ -319,6 +318,53 @@ fn uses_python_version_of_image() {
     check_with(compose, &[], line, &[]);
     let old = DOCKERFILE.replace("3.12", "3.7-alpine");
     check_with(compose, &[("web/Dockerfile", &old)], "", &["has python3.7, which was not found"]);
+}
+
+#[test]
+fn imports_merged_project() {
+    let compose = "
+include: [jobs/compose.yaml]
+services:
+  web:
+    build: /srv/shop/web
+    command: 'python app.py ${ARGS:---workers 2} #general'
+    ports: [{target: 53, protocol: udp}, 8000]
+    env_file: [{path: web.env, format: raw}]
+    healthcheck: {test: '${CHECK:-curl localhost:8000/up}'}
+";
+    let files = [
+        ("jobs/compose.yaml", "services: {seed: {build: ../web, command: python seed.py}}"),
+        ("docker-compose.override.yml", "services: {web: {stop_grace_period: 0, stop_signal: 2}}"),
+        ("web.env", "QUOTED='a'"),
+    ];
+    let lines = r#"
+        [service.seed]
+        restart.when = "on-failure"
+        [service.web]
+        dir = "web"
+        health.ready = "http:/up"
+        stop.signal = "INT"
+        stop.grace = "0s""#;
+    let manifest = check_with(compose, &files, lines, &["reads QUOTED", "UDP"]).manifest;
+    assert!(manifest.contains(r##""--workers", "2", "#general""##), "{manifest}");
+    for url in ["localhost:9000", "https://localhost:8000"] {
+        let compose = compose.replace("localhost:8000", url);
+        check_with(&compose, &files, "", &["QUOTED", "health check", "UDP"]);
+    }
+}
+
+#[test]
+fn builds_only_languages_of_stage() {
+    for (dockerfile, package_file, issues) in [
+        ("FROM node\nCMD node a.js", "requirements.txt", &[][..]),
+        ("FROM alpine\nCMD serve", "package.json", &[]),
+        ("FROM distroless/nodejs\nCMD [\"-r\", \"a.js\"]", "package.json", &["only the arguments"]),
+    ] {
+        let compose = ("compose.yaml", "services: {a: {build: .}}");
+        let import =
+            check(&[compose, ("Dockerfile", dockerfile), (package_file, "{}")], "", issues);
+        assert!(!import.manifest.contains("build ="), "{}", import.manifest);
+    }
 }
 
 proptest! {

@@ -13,6 +13,10 @@ use synod_import::{Error, ImportedManifest, Project, ProjectEntry};
 struct MemoryProject<'a>(&'a [(&'a str, &'a str)]);
 
 impl Project for MemoryProject<'_> {
+    fn root(&self) -> String {
+        "/srv/shop".to_owned()
+    }
+
     fn text(&self, path: &str) -> Option<String> {
         self.0.iter().find(|(name, _)| *name == path).map(|(_, text)| (*text).to_owned())
     }
