@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use clap::Args;
 use synod_cli_session::CliSession;
+use synod_cli_session::compose_file::LocalCompose;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_spec::{App, Kind};
 use synod_term::Exit;
@@ -23,10 +24,18 @@ pub struct CheckArgs {
     /// Print the manifest with every default filled in
     #[arg(long)]
     expanded: bool,
+
+    /// Print a compose file's merged project as JSON, to compare it with `docker compose config`
+    #[arg(long, hide = true)]
+    compose_model: bool,
 }
 
 pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
     let file = args.manifest.file()?;
+    if args.compose_model {
+        session.terminal.print(&format!("{:#}", LocalCompose::open(&file)?.load()?.to_json()))?;
+        return Ok(Exit::Success);
+    }
     let mut app = manifest_file::read(&args.manifest, session)?;
     let configs = config_sources::read(&app, &session.terminal)?;
     config_sources::check_keys(&app, &configs, &session.terminal)?;

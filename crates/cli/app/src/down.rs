@@ -17,6 +17,7 @@ use synod_daemon::data_plane;
 use synod_daemon::launch::{self, restart_file};
 use synod_datadir::{LocalCluster, StoreChoice, pending_down};
 use synod_jobs::AppOverview;
+use synod_logs::LogReader;
 use synod_operation::{
     DaemonUnresponsiveError, DirectoryHeldError, Failure, FailureKind, Interrupts, kind_of,
 };
@@ -145,7 +146,7 @@ async fn stop_selected(
         let apps: Vec<AppOverview> = apps.await?;
         apps.into_iter().map(|app| app.app).collect()
     } else {
-        let app = session.with_retry(async || resolve::app(client, args.app.as_deref()).await);
+        let app = session.with_retry(async || resolve_app(session, client, args).await);
         vec![interrupts.defer_during(&session.terminal, app).await?]
     };
     let warn = async {
@@ -311,7 +312,7 @@ async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str
         LocalCluster::new(&session.data_dir, size)?.stop().await?;
     }
     let mut stopped = 0;
-    let apps = select_apps(args, offline::apps(dir)?)?;
+    let apps = select_apps(session, args, offline::apps(dir)?)?;
     restart_file::remove(&session.data_dir)?;
     // Record the stop first, so that a daemon that starts meanwhile does not restart the instances.
     for app in &apps {
@@ -332,22 +333,48 @@ async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str
     Ok(Exit::Success)
 }
 
+/// Resolves the app to stop. A repeated `down` in a compose project must not stop another app.
+async fn resolve_app(
+    session: &CliSession,
+    client: &AdminClient,
+    args: &DownArgs,
+) -> Result<String> {
+    if args.app.is_some() {
+        return resolve::app(client, args.app.as_deref()).await;
+    }
+    let apps = client.list_apps().await?;
+    let manifest = LocalManifest::find_among(&apps)
+        .or_else(|| LocalManifest::find_or_compose(|app| args.volumes || has_run(session, app)));
+    let app = resolve::default_app(&apps, manifest.as_ref())?;
+    if args.volumes && requested_app(session, args).as_ref() != Some(&app) {
+        let message = format!(
+            "this directory has another app besides {app}, and --volumes deletes data; name the app"
+        );
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
+    Ok(app)
+}
+
+fn has_run(session: &CliSession, app: &str) -> bool {
+    LogReader::new(session.data_dir.path()).services().is_ok_and(|apps| apps.contains_key(app))
+}
+
 /// Returns the app that the argument or the nearest manifest names.
-fn requested_app(args: &DownArgs) -> Option<String> {
+fn requested_app(session: &CliSession, args: &DownArgs) -> Option<String> {
     match &args.app {
         Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.clone())),
         // An invalid manifest's path matches no app, so the error lists the running ones.
-        None => LocalManifest::find()
+        None => LocalManifest::find_or_compose(|app| args.volumes || has_run(session, app))
             .map(|manifest| manifest.app.unwrap_or_else(|| manifest.file.display().to_string())),
     }
 }
 
 /// Returns the `running` apps that `args` selects.
-fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
+fn select_apps(session: &CliSession, args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
     if args.all {
         return Ok(running);
     }
-    match (requested_app(args), running.as_slice()) {
+    match (requested_app(session, args), running.as_slice()) {
         (_, []) => Err(Failure::new(FailureKind::NotFound, "no app has instances here").into()),
         (Some(app), _) if running.contains(&app) => Ok(vec![app]),
         (None, [_]) => Ok(running),

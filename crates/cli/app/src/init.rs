@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::Args;
 use synod_cli_session::CliSession;
+use synod_cli_session::compose_file::{self, LocalCompose};
 use synod_client::manifest::NAME;
+use synod_compose::ConvertOptions;
 use synod_import::{Error, ImportedManifest};
 use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
@@ -39,6 +41,10 @@ pub struct InitArgs {
     #[arg(long, conflicts_with_all = ["from", "print"])]
     example: bool,
 
+    /// Keep a compose file's services as containers, as `synod up compose.yaml` runs them
+    #[arg(long, conflicts_with = "example")]
+    containers: bool,
+
     /// Read this compose file, Procfile or package file
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
@@ -60,14 +66,12 @@ pub fn run(session: &CliSession, args: &InitArgs) -> Result<Exit> {
         terminal.info(&format!("next: {}", up_command(&args.dir)));
         return Ok(Exit::Success);
     }
-    let import = import(args)?;
-    if args.print {
-        terminal.print(import.manifest.trim_end())?;
-    } else {
-        write_files(args, &[(NAME, &import.manifest)])?;
-        terminal.info(&format!("wrote {NAME} from {}", import.source));
+    if args.containers {
+        return write_containers(terminal, args);
     }
-    print_report(terminal, &import);
+    let import = import(args)?;
+    write_manifest(terminal, args, &import.manifest, &import.source)?;
+    print_report(terminal, args, &import);
     if import.services.is_empty() {
         let message = "no service can run yet; complete the commented-out services in the manifest";
         return Err(Failure::new(FailureKind::Failed, message).into());
@@ -78,6 +82,42 @@ pub fn run(session: &CliSession, args: &InitArgs) -> Result<Exit> {
         terminal.info(&format!("next: read {NAME}, then {}", up_command(&args.dir)));
     }
     Ok(Exit::Success)
+}
+
+fn write_containers(terminal: &Terminal, args: &InitArgs) -> Result<Exit> {
+    let directory = ProjectDir::open(&args.dir)?;
+    let from = args.from.as_deref().map(|file| directory.relative_path(file)).transpose()?;
+    let file = from.as_deref().or(compose_file::find_in(&args.dir)).ok_or_else(|| {
+        Failure::new(FailureKind::NotFound, "found no compose file; name one with --from")
+    })?;
+    let options = ConvertOptions { profiles: None, keeps_inactive_profiles: true };
+    let manifest = LocalCompose::open_in(&args.dir, file)?.convert(options, terminal)?;
+    write_manifest(terminal, args, &manifest.text, file)?;
+    terminal.info(&format!("services: {}", manifest.services.join(", ")));
+    if !manifest.copied_variables.is_empty() {
+        let names = Vec::from_iter(manifest.copied_variables).join(", ");
+        terminal.error(&format!(
+            "the manifest holds the current values of {names}; check them before you share it"
+        ));
+    }
+    validate(terminal, &args.dir, &manifest.text)?;
+    if manifest.issues.iter().any(|issue| issue.is_refusal) {
+        let message = "some services would run wrongly; resolve each TODO in the manifest";
+        return Err(Failure::new(FailureKind::Failed, message).into());
+    }
+    if !args.print {
+        terminal.info(&format!("next: read {NAME}, then {}", up_command(&args.dir)));
+    }
+    Ok(Exit::Success)
+}
+
+fn write_manifest(terminal: &Terminal, args: &InitArgs, text: &str, source: &str) -> Result<()> {
+    if args.print {
+        return Ok(terminal.print(text.trim_end())?);
+    }
+    write_files(args, &[(NAME, text)])?;
+    terminal.info(&format!("wrote {NAME} from {source}"));
+    Ok(())
 }
 
 fn import(args: &InitArgs) -> Result<ImportedManifest> {
@@ -125,7 +165,7 @@ fn write_files(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
     Ok(())
 }
 
-fn print_report(terminal: &Terminal, import: &ImportedManifest) {
+fn print_report(terminal: &Terminal, args: &InitArgs, import: &ImportedManifest) {
     for (label, names) in [("services", &import.services), ("commented out", &import.disabled)] {
         if !names.is_empty() {
             terminal.info(&format!("{label}: {}", names.join(", ")));
@@ -133,6 +173,14 @@ fn print_report(terminal: &Terminal, import: &ImportedManifest) {
     }
     if import.issues.is_empty() {
         return;
+    }
+    let source = args.dir.join(&import.source);
+    if compose_file::is_compose_file(&source) {
+        terminal.info(&format!(
+            "\nto run the containers as they are, use `synod up {}`, or write their manifest with \
+             `synod init --containers --force`",
+            source.strip_prefix(".").unwrap_or(&source).display()
+        ));
     }
     terminal.info(&format!("\nto do ({}):", import.issues.len()));
     for issue in &import.issues {

@@ -88,7 +88,7 @@ pub(crate) async fn transition(
 ) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
     let apps = session.with_retry(async || client.list_apps().await).await?;
-    let manifest = LocalManifest::find();
+    let manifest = LocalManifest::find_among(&apps);
     let select = |filter: fn(&JobSummary) -> bool| {
         resolve::services(&apps, names, manifest.as_ref(), filter)
     };

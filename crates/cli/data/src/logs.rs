@@ -263,7 +263,7 @@ fn select_stored(stored: &LoggedServices, args: &LogsArgs) -> Result<Option<LogS
     let requested =
         requested.map(|arg| manifest_file::app_name(arg).unwrap_or_else(|| arg.clone()));
     let is_qualified = args.services.iter().any(|arg| arg.contains('/'));
-    let app = match (requested, LocalManifest::find()) {
+    let app = match (requested, LocalManifest::find_or_compose(|app| stored.contains_key(app))) {
         (None, Some(manifest)) if !is_qualified => match manifest.app {
             None => return Ok(None),
             manifest => manifest,

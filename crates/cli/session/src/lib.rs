@@ -1,5 +1,6 @@
 //! The context of a command: its data directory, manifest, app and runtime.
 
+pub mod compose_file;
 pub mod deadline;
 pub mod log_lines;
 pub mod manifest_file;

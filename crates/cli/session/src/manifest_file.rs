@@ -8,21 +8,25 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use synod_client::manifest::{NAME, read_app};
+use synod_compose::FILE_NAMES;
+use synod_jobs::AppOverview;
 use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
 use synod_term::Terminal;
 
+use crate::compose_file::{self, LocalCompose, is_compose_file};
 use crate::session::CliSession;
 
 /// The flags that select a manifest, its profile and its variables.
 #[derive(Clone, Debug, Args)]
 pub struct ManifestArgs {
-    /// The manifest or its directory [default: the nearest app.toml, in this directory or above]
+    /// The manifest, a compose file, or its directory [default: the nearest app.toml, in this
+    /// directory or above, else the nearest compose file]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Apply the overrides of the manifest's `[profile.NAME]`
+    /// Apply the overrides of the manifest's `[profile.NAME]`, or select a compose file's profiles
     #[arg(long, value_name = "NAME")]
     pub profile: Option<String>,
 
@@ -42,9 +46,8 @@ impl ManifestArgs {
     /// Returns the manifest's path, without making it absolute.
     pub fn file(&self) -> Result<PathBuf> {
         let found = match &self.file {
-            Some(file) if file.is_dir() => Some(file.join(NAME)),
-            Some(file) => Some(file.clone()),
-            None => find_nearest(),
+            Some(path) => Some(file_at(path)),
+            None => find_nearest(&[NAME]).or_else(|| find_nearest(&FILE_NAMES)),
         };
         found.ok_or_else(|| {
             let message = format!(
@@ -68,16 +71,22 @@ pub fn profiles(args: &ManifestArgs) -> Result<Vec<String>> {
 pub fn read(args: &ManifestArgs, session: &CliSession) -> Result<App> {
     let CliSession { data_dir, terminal } = session;
     let file = args.file()?;
-    let display_path = file.display().to_string();
+    let mut display_path = file.display().to_string();
     let path = fs::canonicalize(&file).map_err(|error| read_error(&display_path, &error))?;
-    let bytes = fs::read(&path).map_err(|error| read_error(&display_path, &error))?;
-    let text = synod_manifest::decode_text(&bytes).map_err(|error| {
-        Failure::new(FailureKind::Usage, format!("{display_path}:{error} [SYN-0001]"))
-    })?;
-    let options = ManifestOptions {
+    let mut options = ManifestOptions {
         profile: args.profile.clone(),
         vars: args.vars.iter().cloned().collect(),
         daemon_dir: Some(data_dir.path().to_owned()),
+    };
+    let (text, path) = if is_compose_file(&file) {
+        display_path += " (as a manifest)";
+        LocalCompose::open(&file)?.manifest(options.profile.take().as_deref(), terminal)?
+    } else {
+        let bytes = fs::read(&path).map_err(|error| read_error(&display_path, &error))?;
+        let text = synod_manifest::decode_text(&bytes).map_err(|error| {
+            Failure::new(FailureKind::Usage, format!("{display_path}:{error} [SYN-0001]"))
+        })?;
+        (text, path)
     };
     let mut app = synod_manifest::parse(&text, &path, &options).map_err(|problems| {
         for problem in &problems {
@@ -127,12 +136,47 @@ pub struct LocalManifest {
 
 impl LocalManifest {
     pub fn find() -> Option<Self> {
-        Self::from_path(&find_nearest()?)
+        Self::from_path(&find_nearest(&[NAME])?)
+    }
+
+    /// Like [`Self::find`], but falls back to the nearest compose file if its app `is_known`. Many
+    /// projects have a compose file that Synod never runs.
+    pub fn find_or_compose(is_known: impl Fn(&str) -> bool) -> Option<Self> {
+        Self::find().or_else(|| {
+            let compose = Self::from_path(&find_nearest(&FILE_NAMES)?)?;
+            compose.app.as_deref().is_some_and(is_known).then_some(compose)
+        })
+    }
+
+    /// Like [`Self::find`], but also considers the compose files from which `apps` run.
+    pub fn find_among(apps: &[AppOverview]) -> Option<Self> {
+        let composed: Vec<_> = apps.iter().filter(|app| is_compose_file(&app.path)).collect();
+        if composed.is_empty() {
+            return Self::find();
+        }
+        let nearest = Self::find_or_compose(|_| true);
+        let is_in = |file: &Path, dir: &Path| {
+            fs::canonicalize(file.with_file_name(".")).is_ok_and(|parent| parent == dir)
+        };
+        for dir in std::env::current_dir().ok()?.ancestors() {
+            let own = nearest.as_ref().filter(|nearest| is_in(&nearest.file, dir));
+            let is_running =
+                own.is_some_and(|own| apps.iter().any(|app| own.is_same_file(&app.path)));
+            let here: Vec<_> = composed.iter().filter(|app| is_in(&app.path, dir)).collect();
+            match here[..] {
+                [app] if !is_running => {
+                    return Some(Self { file: app.path.clone(), app: Some(app.app.clone()) });
+                }
+                [] if own.is_none() => {}
+                _ => break,
+            }
+        }
+        nearest
     }
 
     /// Returns the manifest at `path`, which may be a file or its directory.
     pub fn from_path(path: &Path) -> Option<Self> {
-        let file = if path.is_dir() { path.join(NAME) } else { path.to_owned() };
+        let file = file_at(path);
         file.is_file().then(|| Self { app: app_name(&file), file })
     }
 
@@ -143,24 +187,33 @@ impl LocalManifest {
     }
 }
 
-/// Searches the working directory and its parents for a manifest.
-fn find_nearest() -> Option<PathBuf> {
+/// Returns `path`, or the manifest or compose file in it if it is a directory.
+fn file_at(path: &Path) -> PathBuf {
+    if !path.is_dir() {
+        return path.to_owned();
+    }
+    path.join(compose_file::find_in(path).filter(|_| !path.join(NAME).exists()).unwrap_or(NAME))
+}
+
+/// Searches the working directory and its parents for a file with one of `names`.
+fn find_nearest(names: &[&str]) -> Option<PathBuf> {
     let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid()).ok();
     let cwd_owner = owner(Path::new("."));
     let depth = std::env::current_dir().map_or(0, |dir| dir.components().count());
-    let candidate = |levels| std::iter::repeat_n("..", levels).collect::<PathBuf>().join(NAME);
-    (0..depth).map(candidate).find(|file| {
+    let dirs = (0..depth).map(|levels| std::iter::repeat_n("..", levels).collect::<PathBuf>());
+    dirs.flat_map(|dir| names.iter().map(move |name| dir.join(name))).find(|file| {
         // Any user can place a manifest in a shared parent directory such as /tmp, so trust it only
         // if it belongs to root or to the working directory's owner.
-        let is_trusted = file.as_path() == Path::new(NAME)
+        let is_trusted = !file.starts_with("..")
             || owner(file).is_some_and(|owner| owner == 0 || Some(owner) == cwd_owner);
         is_trusted && file.is_file()
     })
 }
 
-/// Returns the app's name, if `path` is a valid manifest.
+/// Returns the app's name, if `path` is a valid manifest or compose file.
 pub fn app_name(path: impl AsRef<Path>) -> Option<String> {
-    Some(read_app(path.as_ref())?.name)
+    let file = file_at(path.as_ref());
+    if is_compose_file(&file) { compose_file::app_name(&file) } else { Some(read_app(&file)?.name) }
 }
 
 /// Fails if any service's directory is missing, after printing each one.
@@ -199,7 +252,7 @@ fn read_error(display_path: &str, error: &std::io::Error) -> Failure {
 /// Returns a hint if `name` is the nearest manifest's app or one of its services, passed in place
 /// of a file.
 fn name_hint(name: &str) -> Option<String> {
-    let file = find_nearest()?;
+    let file = find_nearest(&[NAME])?;
     let app = read_app(&file)?;
     let file = file.display();
     if app.name == name {

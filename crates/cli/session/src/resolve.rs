@@ -26,7 +26,7 @@ pub async fn app(client: &AdminClient, arg: Option<&str>) -> Result<String> {
     let apps = client.list_apps().await?;
     match arg {
         Some(arg) => resolve_app(&apps, arg),
-        None => default_app(&apps, LocalManifest::find().as_ref()),
+        None => default_app(&apps, LocalManifest::find_among(&apps).as_ref()),
     }
 }
 
@@ -34,12 +34,12 @@ pub async fn app(client: &AdminClient, arg: Option<&str>) -> Result<String> {
 /// must be unique among all apps.
 pub async fn service(client: &AdminClient, arg: &str) -> Result<QualifiedService> {
     let apps = client.list_apps().await?;
-    resolve_service(&apps, arg, LocalManifest::find().as_ref())
+    resolve_service(&apps, arg, LocalManifest::find_among(&apps).as_ref())
 }
 
 /// Like [`service`], but fails if the app has no such service.
 pub fn existing_service(apps: &[AppOverview], arg: &str) -> Result<QualifiedService> {
-    let target = resolve_service(apps, arg, LocalManifest::find().as_ref())?;
+    let target = resolve_service(apps, arg, LocalManifest::find_among(apps).as_ref())?;
     check_service(apps, &target)?;
     Ok(target)
 }
@@ -126,7 +126,8 @@ fn resolve_app(apps: &[AppOverview], arg: &str) -> Result<String> {
     Err(Failure::new(FailureKind::NotFound, format!("app {arg} not found{hint}")).into())
 }
 
-fn default_app(apps: &[AppOverview], manifest: Option<&LocalManifest>) -> Result<String> {
+/// Returns the app that runs from `manifest`, or without one the only app.
+pub fn default_app(apps: &[AppOverview], manifest: Option<&LocalManifest>) -> Result<String> {
     match (manifest, apps) {
         (Some(manifest), _) => match find_by_manifest(apps, manifest) {
             Some(app) => Ok(app.app.clone()),

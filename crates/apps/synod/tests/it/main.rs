@@ -9,6 +9,7 @@ mod caller_env;
 mod certificates;
 mod cluster;
 mod completion;
+mod compose;
 mod concurrent_commands;
 mod config_commands;
 mod config_sources;

@@ -14,7 +14,7 @@ pub(super) async fn stop_and_remove(session: &CliSession, args: &DownArgs) -> Re
     if args.wait.deadline().is_none() {
         return usage("--volumes must wait until the app has stopped; nothing was changed");
     }
-    let requested = requested_app(args);
+    let requested = requested_app(session, args);
     if requested.is_none() && !args.all {
         return usage("--volumes deletes data, so name the app or pass --all; nothing was changed");
     }
