@@ -61,7 +61,9 @@ impl ImageConfig {
             working_dir: non_empty(config.working_dir),
             stop_signal: non_empty(config.stop_signal),
             volumes: config.volumes.unwrap_or_default().into_keys().collect(),
-            healthcheck: config.healthcheck.and_then(|check| check.resolve(config.shell)),
+            healthcheck: config
+                .healthcheck
+                .and_then(|check| check.resolve(config.shell.as_deref())),
         })
     }
 }
@@ -108,10 +110,10 @@ struct RawHealthcheck {
 }
 
 impl RawHealthcheck {
-    fn resolve(self, shell: Option<Vec<String>>) -> Option<Healthcheck> {
+    fn resolve(self, shell: Option<&[String]>) -> Option<Healthcheck> {
         let (kind, args) =
             self.test.as_ref()?.split_first().filter(|(_, args)| !args.is_empty())?;
-        let command = match (kind.as_str(), shell.as_deref()) {
+        let command = match (kind.as_str(), shell) {
             ("CMD", _) => HealthCommand::Args(args.to_vec()),
             ("CMD-SHELL", None | Some([])) => HealthCommand::Shell(args.join(" ")),
             ("CMD-SHELL", Some(shell)) => HealthCommand::Args([shell, args].concat()),

@@ -23,7 +23,7 @@ impl UsedDigests {
     /// Adds an app's record or a release's manifest.
     pub(crate) fn add(&mut self, kv: &KeyValue) -> Result<(), ReleaseError> {
         let (app, users) = if kv.key.to_text_lossy().starts_with(keys::APPS) {
-            (AppRecord::from_key_value(kv)?.1.app, &mut self.current)
+            (keys::decode::<AppRecord>(kv)?.app, &mut self.current)
         } else {
             (ReleaseManifest::from_key_value(kv)?.1.app, &mut self.releases)
         };
