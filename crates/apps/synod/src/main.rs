@@ -17,5 +17,8 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == synod_container::HELPER_COMMAND) {
         return synod_container::helper_main();
     }
+    if std::env::args_os().nth(1).is_some_and(|word| word == synod_images::HELPER_COMMAND) {
+        return synod_images::helper_main();
+    }
     synod_cli::main()
 }
