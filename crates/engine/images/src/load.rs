@@ -136,7 +136,7 @@ impl Source<'_> {
             verify(&digest, Digest::of(&bytes))?;
             match ManifestDocument::parse(&bytes)? {
                 ManifestDocument::Index(index) => {
-                    digest = index.select(self.platform)?.digest.clone()
+                    digest = index.select(self.platform)?.digest.clone();
                 }
                 ManifestDocument::Image(manifest) => {
                     let config = self.read(&blob_path(&manifest.config.digest))?;
