@@ -1,6 +1,6 @@
 //! `synod exec` and `synod env`: expose a service's environment to the user's commands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt;
 use std::path::Path;

@@ -8,6 +8,7 @@ mod context;
 mod data_cleanup;
 mod gateway_progress;
 mod instance;
+mod networks;
 mod ports;
 mod registration;
 mod status_queue;
@@ -41,6 +42,7 @@ use crate::values::{NoValues, ValueSource};
 use context::AgentContext;
 pub use gateway_progress::GatewayProgress;
 use instance::{DesiredMode, InstanceTask};
+use networks::Networks;
 use ports::PortAllocator;
 use status_queue::StatusQueue;
 
@@ -184,6 +186,10 @@ impl Agent {
             let (addresses, addresses_rx) =
                 watch::channel(Arc::new(address_watch.entries().clone()));
             tasks.spawn(TaskKind::long_running("addresses"), address_watch.publish(addresses));
+            let api_port = options.tokens.as_ref().and_then(TokenRegistry::port);
+            let networks =
+                Arc::new(Networks::new(options.data_dir.clone(), addresses_rx.clone(), api_port));
+            tasks.spawn(TaskKind::long_running("networks"), networks.clone().run());
 
             let (finished_tx, mut finished_rx) = mpsc::channel(FINISHED_QUEUE_CAPACITY);
             let context = Arc::new(AgentContext {
@@ -201,6 +207,7 @@ impl Agent {
                 values: options.values,
                 log_limits: options.log_limits,
                 tokens: options.tokens,
+                networks,
                 ports: Arc::new(PortAllocator::new(options.gateway_port)),
             });
             let mut agent = Self {
@@ -245,8 +252,12 @@ impl Agent {
         }
         let instances = self.context.data_dir.join("instances");
         let to_error = |source| Error::DataDir { path: instances, source };
-        for directory in InstanceDirectory::all(&self.context.data_dir).map_err(to_error)? {
-            self.adopt(&directory, assignments);
+        let directories = InstanceDirectory::all(&self.context.data_dir).map_err(to_error)?;
+        // All instances reclaim their addresses and volumes before the first one's task runs.
+        let adopted: Vec<_> =
+            directories.iter().filter_map(|directory| self.adopt(directory, assignments)).collect();
+        for (key, task, record) in adopted {
+            self.spawn(key, task.run_adopted(record));
         }
         let keys: Vec<InstanceKey> = self.assignments.keys().cloned().collect();
         for key in keys {
@@ -257,9 +268,13 @@ impl Agent {
         Ok(())
     }
 
-    /// Adopts an instance that an earlier agent started.
-    fn adopt(&mut self, directory: &InstanceDirectory, assignments: &AssignmentWatch) {
-        let Some(key) = directory.app_and_id() else { return };
+    /// Creates the task for an instance that an earlier agent started, if it has a record.
+    fn adopt(
+        &mut self,
+        directory: &InstanceDirectory,
+        assignments: &AssignmentWatch,
+    ) -> Option<(InstanceKey, InstanceTask, AssignmentRecord)> {
+        let key = directory.app_and_id()?;
         let record = directory.assignment::<AssignmentRecord>().unwrap_or_else(|error| {
             let path = directory.path().display();
             tracing::warn!(%path, %error, "failed to read the instance's record");
@@ -272,7 +287,7 @@ impl Agent {
                 let task = self.create_task(&key, 0, DesiredMode::Stop, None);
                 self.spawn(key, async move { task.run_without_record(None).await });
             }
-            return;
+            return None;
         };
         let assignment = self.assignments.get(&key);
         let assignment =
@@ -290,8 +305,8 @@ impl Agent {
             (None, None) => (DesiredMode::Stop, None),
         };
         let mut task = self.create_task(&key, record.created_ms, desired, last_status);
-        task.register_token(&record.service.name, record.created_ms);
-        self.spawn(key, async move { task.run_adopted(record).await });
+        task.reclaim(&record);
+        Some((key, task, record))
     }
 
     fn on_change(&mut self, change: AssignmentChange) {
@@ -342,6 +357,9 @@ impl Agent {
     fn sync_instance(&mut self, key: &InstanceKey) {
         let assignment = self.assignments.get(key);
         let created_ms = assignment.map(|assignment| assignment.instance.created_ms);
+        if let Some(assignment) = assignment {
+            self.context.networks.set_app(&assignment.app);
+        }
         if let Some(task) = self.running.get(key) {
             let wanted = self.wanted_bindings(key, task.created_ms);
             if *task.bindings.borrow() != wanted {
@@ -378,12 +396,13 @@ impl Agent {
         {
             return;
         }
-        let task = self.create_task(
+        let mut task = self.create_task(
             key,
             assignment.instance.created_ms,
             desired_mode(&assignment),
             previous,
         );
+        task.join_network(&assignment);
         self.spawn(key.clone(), async move { task.run_without_record(Some(assignment)).await });
     }
 

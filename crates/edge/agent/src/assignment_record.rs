@@ -5,6 +5,7 @@
 //! ignore.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 use synod_jobs::Assignment;
@@ -24,11 +25,14 @@ pub(crate) struct AssignmentRecord {
     pub(crate) directory: u32,
     /// The creation time, which distinguishes instances with the same id.
     pub(crate) created_ms: u64,
-    /// The service as it was started.
+    /// The service as it was started. With an artifact, `dir` is the stored copy.
     #[serde(with = "synod_jobs::format")]
     pub(crate) service: Service,
     pub(crate) version: String,
     pub(crate) ports: BTreeMap<String, u16>,
+    /// The virtual address of a container with a private network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<Ipv4Addr>,
     /// Flattened for compatibility with the first release.
     #[serde(flatten)]
     pub(crate) processes: ProcessSet,
@@ -54,6 +58,7 @@ impl AssignmentRecord {
             service: assignment.job.spec.clone(),
             version: instance.version.clone(),
             ports,
+            address: None,
             processes,
         }
     }

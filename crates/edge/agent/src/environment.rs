@@ -7,6 +7,7 @@ use synod_registry::{AddressKey, StableAddress};
 use synod_spec::{App, EndpointPart, Port, Route, Service, Template, TemplateSegment};
 use synod_sys::user::SystemUser;
 
+use crate::container::DATA_PATH;
 use crate::opentelemetry;
 
 /// The stable addresses that the gateway has bound.
@@ -115,10 +116,13 @@ impl EnvironmentBuilder<'_> {
         if let Some(user) = self.user {
             set_login_variables(&mut environment, user);
         }
-        for (name, value) in DEFAULTS {
+        let container = self.service.container.as_ref();
+        let injects_all = container.is_none_or(|container| !container.without_discovery_env);
+        for (name, value) in DEFAULTS.into_iter().filter(|_| injects_all) {
             environment.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
-        environment.extend(self.injected_variables());
+        let injected = self.injected_variables().into_iter();
+        environment.extend(injected.filter(|(name, _)| injects_all || name.starts_with("SYNOD_")));
         for (name, value) in self.api_variables {
             environment.entry(name.clone()).or_insert_with(|| value.clone());
         }
@@ -126,7 +130,9 @@ impl EnvironmentBuilder<'_> {
             environment.insert(key.clone(), self.render(template)?);
         }
         let identity = [&*self.app.name, &*self.service.name, self.instance];
-        opentelemetry::inject(&mut environment, self.api_variables, identity);
+        if injects_all {
+            opentelemetry::inject(&mut environment, self.api_variables, identity);
+        }
         Ok(environment)
     }
 
@@ -145,8 +151,12 @@ impl EnvironmentBuilder<'_> {
         ]);
         let data = self.service.numbered_data_dir(self.slot, self.directory);
         // Set `PWD` as a shell would, because some programs trust it over `getcwd`.
-        let directories = [("PWD", Some(self.service.dir.clone())), ("SYNOD_DATA", data)];
-        for (name, directory) in directories {
+        let (pwd, data) = if self.service.image().is_some() {
+            (None, data.map(|_| DATA_PATH.into()))
+        } else {
+            (Some(self.service.dir.clone()), data)
+        };
+        for (name, directory) in [("PWD", pwd), ("SYNOD_DATA", data)] {
             let text =
                 directory.and_then(|directory| directory.into_os_string().into_string().ok());
             variables.extend(text.map(|directory| (name.to_owned(), directory)));

@@ -18,7 +18,8 @@ use synod_shim::InstanceDirectory;
 use synod_sys::process::Process;
 
 use crate::assignment_record::AssignmentRecord;
-use crate::instance_command::instance_command;
+use crate::container;
+use crate::instance_command::{instance_command, instance_variables};
 use crate::values::{ResolvedValues, ValueSource, ValuesRecord, remove_values};
 
 /// The files that record how an instance was started.
@@ -33,6 +34,7 @@ fn archive_dir(data_dir: &Path) -> PathBuf {
 /// Removes an instance's directory, but archives its start records.
 pub(crate) fn archive_and_remove(directory: &InstanceDirectory) -> io::Result<()> {
     remove_values(directory);
+    container::clean_up(directory);
     if let Err(error) = archive(directory) {
         let path = directory.path().display();
         tracing::warn!(%path, %error, "failed to archive the instance's start records");
@@ -78,6 +80,18 @@ pub fn last_instance_command(
     program: impl AsRef<OsStr>,
 ) -> io::Result<Command> {
     instance_command(&archive_dir(data_dir), app, service, program)
+}
+
+/// Like [`instance_variables`], for the last instance of a service that has none now.
+///
+/// # Errors
+/// As [`last_instance_command`].
+pub fn last_instance_variables(
+    data_dir: &Path,
+    app: &str,
+    service: &str,
+) -> io::Result<BTreeMap<String, String>> {
+    instance_variables(&archive_dir(data_dir), app, service)
 }
 
 /// Writes the files and secrets of an ended instance again, for [`instance_command`]. Without

@@ -16,10 +16,13 @@ mod agent;
 mod applied_files;
 mod assignment_record;
 mod caller_env;
+mod container;
+mod container_spec;
 mod current_process;
 mod environment;
 mod instance_command;
 mod last_start;
+mod limits;
 mod lost;
 pub mod offline;
 mod one_line;
@@ -29,12 +32,14 @@ mod process_set;
 #[cfg(test)]
 mod released;
 mod reload;
+mod resolved_service;
 mod run_as;
 mod start_check;
 mod system_process;
 mod token;
 mod usage;
 mod values;
+mod volumes;
 
 pub use agent::{Agent, AgentOptions, Error, GatewayProgress};
 pub use applied_files::latest_change_ms;
@@ -43,12 +48,16 @@ pub use caller_env::{
     SuppliedEnvironment, instance_environment, references,
 };
 pub use environment::{service_environment, service_urls, variable_name};
-pub use instance_command::instance_command;
-pub use last_start::{last_instance_command, remove_start_records, restore_values};
+pub use instance_command::{instance_command, instance_variables};
+pub use last_start::{
+    last_instance_command, last_instance_variables, remove_start_records, restore_values,
+};
 pub use lost::report_lost_instances;
 pub use probe::ProbeRegistry;
+pub use resolved_service::SHARED_IMAGES_LINK;
 pub use run_as::check_users;
 pub use system_process::SystemProcess;
 pub use token::{TokenOwner, TokenRegistry};
 pub use usage::{InstanceUsage, UsageReader};
 pub use values::{ValueSource, ValuesRemovedError};
+pub use volumes::AppVolumes;

@@ -15,6 +15,7 @@ use synod_shim::{BlockingLink, InstanceDirectory};
 use synod_sys::process::Process;
 
 use crate::assignment_record::AssignmentRecord;
+use crate::container;
 use crate::last_start::remove_restored_values;
 use crate::process_set::ProcessSet;
 use crate::values::remove_values;
@@ -130,7 +131,9 @@ fn wait_and_kill(
         wait_for_shim(directory);
     }
     remove_values(directory);
-    processes.map_or(Ok(()), |processes| processes.kill_all(directory))
+    processes.map_or(Ok(()), |processes| processes.kill_all(directory))?;
+    container::clean_up(directory);
+    Ok(())
 }
 
 fn request_stop(

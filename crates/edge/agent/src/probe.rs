@@ -44,6 +44,9 @@ const UNPROBED_READY_DELAY: Duration = Duration::from_millis(500);
 const STDIN_HINT: &str =
     "; it may still be starting; if it is waiting for input, set stdin = \"closed\"";
 
+const CONTAINER_HINT: &str =
+    "; it may still be starting; a container must listen on 0.0.0.0, not on localhost";
+
 /// The health of an instance according to its probes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HealthState {
@@ -275,6 +278,9 @@ impl Prober {
         if self.started.elapsed() < LISTEN_GRACE {
             return None;
         }
+        if self.target.address.is_some() {
+            return Some(format!("{probe_name}: {text}{CONTAINER_HINT}"));
+        }
         let hint = match scan.wrong_port(&self.target).await {
             Some(port) => format!("; it listens on port {port} instead; make it listen on $PORT"),
             None if self.target.close_stdin => String::new(),
@@ -300,7 +306,7 @@ impl Prober {
             Err(_) => {
                 let description = self.target.describe(&probe.action);
                 let problem = match probe.action {
-                    ProbeAction::Exec { .. } => "did not finish",
+                    ProbeAction::Exec { .. } | ProbeAction::ExecArgs { .. } => "did not finish",
                     _ => "got no response",
                 };
                 Err(HealthCheckError::no_response(format!(

@@ -12,9 +12,12 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use synod_shim::{BlockingLink, InstanceDirectory, MARK_VARIABLE};
+use synod_spec::Resources;
 use synod_sys::cgroup::Cgroup;
 use synod_sys::process::{Process, env_var, find_by_environment, signal_group};
 use synod_sys::signal::Signal;
+
+use crate::limits::create_cgroup;
 
 /// The longest wait for killed processes to exit. They normally exit at once, unless they are
 /// blocked on a broken disk.
@@ -28,11 +31,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const PROBE_VARIABLE: &str = "SYNOD_PROBE";
 
 /// Identifies an instance's processes, even after its shim is gone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessSet {
     /// The value of [`MARK_VARIABLE`] in the environment of all the processes.
     pub(crate) mark: String,
     pub(crate) cgroup: Option<PathBuf>,
+    /// The cgroups that hold its limits. Version 1 has one per controller.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) limit_cgroups: Vec<PathBuf>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unenforced_limits: Vec<String>,
 }
 
 impl ProcessSet {
@@ -41,9 +49,15 @@ impl ProcessSet {
     /// # Errors
     /// Fails if the system provides no randomness.
     pub(crate) fn create() -> io::Result<Self> {
+        Self::with_limits(&Resources::default())
+    }
+
+    pub(crate) fn with_limits(resources: &Resources) -> io::Result<Self> {
         let mark = synod_sys::random::hex(16)?;
-        let cgroup = Cgroup::create(&format!("synod-{mark}"));
-        Ok(Self { mark, cgroup: cgroup.map(|cgroup| cgroup.path().to_owned()) })
+        let (cgroup, unenforced_limits) = create_cgroup(&format!("synod-{mark}"), resources);
+        let limit_cgroups = cgroup.iter().flat_map(Cgroup::limit_paths).cloned().collect();
+        let cgroup = cgroup.map(|cgroup| cgroup.path().to_owned());
+        Ok(Self { mark, cgroup, limit_cgroups, unenforced_limits })
     }
 
     pub(crate) fn remove_cgroup(&mut self) {
@@ -77,7 +91,7 @@ impl ProcessSet {
     /// Reads the mark from the environment of `pid`. The cgroup is left to the shim, which joined
     /// it.
     fn from_pid(pid: u32) -> Option<Self> {
-        Some(Self { mark: env_var(pid, MARK_VARIABLE)?, cgroup: None })
+        Some(Self { mark: env_var(pid, MARK_VARIABLE)?, ..Self::default() })
     }
 
     /// Marks `command` as a probe of the instance.
@@ -109,6 +123,7 @@ impl ProcessSet {
     /// Fails if a process cannot be killed or does not exit in time.
     pub(crate) fn kill_all(&self, directory: &InstanceDirectory) -> io::Result<()> {
         let cgroup = self.cgroup.clone().map(Cgroup::from_path);
+        let cgroup = cgroup.map(|cgroup| cgroup.with_limit_paths(self.limit_cgroups.clone()));
         let start_record = directory.start_record().ok().flatten();
         let group_leader = start_record.map(|start_record| Process::from(start_record.instance));
         let mark = format!("{MARK_VARIABLE}={}", self.mark);

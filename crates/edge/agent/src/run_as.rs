@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use synod_spec::App;
+use synod_spec::{App, Service};
 use synod_sys::user::{self, SystemUser, UserCredentials};
 
 use crate::start_check::InstanceStartError;
@@ -13,13 +13,18 @@ pub(crate) struct ServiceUser {
     pub(crate) user: SystemUser,
 }
 
+/// Returns the service's `user`, unless that is a user of its image.
+pub(crate) fn host_user(service: &Service) -> Option<&str> {
+    service.user.as_deref().filter(|_| service.image().is_none())
+}
+
 /// Checks that this process can start every service of an app as its configured user.
 ///
 /// # Errors
 /// Fails with the problem and remedy for the first service that it cannot start.
 pub async fn check_users(app: &App) -> Result<(), String> {
     for service in app.services.values() {
-        let Some(name) = &service.user else { continue };
+        let Some(name) = host_user(service) else { continue };
         ServiceUser::find(name)
             .await
             .map_err(|error| format!("service {}: {error}", service.name))?;

@@ -24,6 +24,19 @@ pub(crate) enum InstanceStartError {
     DataUnavailable { dir: PathBuf, source: io::Error },
     #[error("its directory {dir} is missing; create it or correct `dir`", dir = .0.display())]
     DirectoryMissing(PathBuf),
+    #[error("failed to create or lock {dir}, which it mounts ({source}); correct its permissions, \
+         or `volumes`", dir = .dir.display())]
+    MountUnavailable { dir: PathBuf, source: io::Error },
+    #[error("failed to write its app's network table: {0}")]
+    NetworkTable(io::Error),
+    #[error("all container addresses are in use; stop some containers")]
+    NoAddress,
+    #[error("its image or artifact has no valid digest; run `synod up`")]
+    NoDigest,
+    #[error(transparent)]
+    Image(#[from] synod_images::ImageError),
+    #[error(transparent)]
+    Shim(io::Error),
     #[error("it has no command to run")]
     NoCommand,
     #[error("no free port was found: {0}")]

@@ -206,6 +206,8 @@ impl SystemProcess {
             open_files: None,
             umask: None,
             value_directory: None,
+            limit_cgroups: Vec::new(),
+            container: None,
             main_process_only: self.main_process_only,
         }
     }

@@ -84,6 +84,11 @@ impl TokenRegistry {
         let _ = self.0.recovered.subscribe().wait_for(|recovered| *recovered).await;
     }
 
+    /// Returns the port of the app API.
+    pub(crate) fn port(&self) -> Option<u16> {
+        self.0.url.rsplit(':').next()?.parse().ok()
+    }
+
     pub(crate) fn mark_recovered(&self) {
         self.0.recovered.send_replace(true);
     }

@@ -10,6 +10,7 @@ use synod_shim::ShimLauncher;
 use tokio::sync::watch;
 
 use super::gateway_progress::GatewayProgress;
+use super::networks::Networks;
 use super::ports::PortAllocator;
 use super::status_queue::StatusQueue;
 use crate::caller_env::EnvironmentStore;
@@ -36,5 +37,6 @@ pub(crate) struct AgentContext {
     pub(crate) values: Arc<dyn ValueSource>,
     pub(crate) log_limits: SegmentLimits,
     pub(crate) tokens: Option<TokenRegistry>,
+    pub(crate) networks: Arc<Networks>,
     pub(crate) ports: Arc<PortAllocator>,
 }

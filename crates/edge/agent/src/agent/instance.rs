@@ -18,15 +18,18 @@ use synod_placement::{Bindings, Exit, ExitCause, InstanceStatus, Phase};
 use synod_shim::protocol::{ShimStatus, StopReason};
 use synod_shim::{Adoption, ExitRecord, InstanceDirectory, ShimLink};
 use synod_sys::clock::now_ms;
+use synod_sys::directory_lock::DirectoryLock;
 use synod_sys::process::Process;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::AgentContext;
+use super::networks::NetworkMember;
 use super::ports::PortReservation;
 use super::registration::RegistryEntry;
 use crate::applied_files::files_unchanged;
 use crate::assignment_record::AssignmentRecord;
+use crate::container;
 use crate::one_line::one_line;
 use crate::probe::{HealthState, PreviousHealth, ProbeTarget, Prober};
 use crate::process_set::ProcessSet;
@@ -90,6 +93,9 @@ pub(crate) struct InstanceTask {
     log_error: Option<String>,
     /// The instance's ports, reserved until it exits.
     ports: Option<PortReservation>,
+    network: Option<NetworkMember>,
+    /// The locks of its exclusive volumes, held until all its processes are gone.
+    volume_locks: Vec<DirectoryLock>,
     /// Keeps the instance's API token valid from before its start until it exits.
     token: Option<InstanceToken>,
     /// The job's bindings, while the instance is current.
@@ -151,6 +157,8 @@ impl InstanceTask {
             reported_status: previous,
             log_error: None,
             ports: None,
+            network: None,
+            volume_locks: Vec::new(),
             token: None,
             wanted_bindings,
             was_ready: watch::Sender::default(),
@@ -159,10 +167,23 @@ impl InstanceTask {
     }
 
     /// Lets the instance call Synod's app API.
-    pub(crate) fn register_token(&mut self, service: &str, created_ms: u64) {
+    fn register_token(&mut self, service: &str, created_ms: u64) {
         let (app, instance) = (self.app.clone(), self.id.clone());
         let owner = TokenOwner { app, service: service.to_owned(), instance };
         self.token = self.context.tokens.as_ref().map(|tokens| tokens.issue(owner, created_ms));
+    }
+
+    /// Adds a new instance to its app's network.
+    pub(crate) fn join_network(&mut self, assignment: &Assignment) {
+        let (networks, service) = (&self.context.networks, &assignment.job.spec);
+        let address = service.has_private_network().then(|| networks.allocate()).flatten();
+        let slot = assignment.instance.slot;
+        self.network = Some(networks.join(&self.app, service, slot, address, &self.status));
+        networks.set_app(&assignment.app);
+    }
+
+    fn virtual_address(&self) -> Option<Ipv4Addr> {
+        self.network.as_ref()?.address
     }
 
     /// Starts a new instance and drives it until it exits.
@@ -188,15 +209,13 @@ impl InstanceTask {
         mut entry: RegistryEntry,
         previous: PreviousHealth,
     ) {
-        if self.ports.is_none() {
-            self.ports = Some(self.context.ports.reserve(&self.name(), record.ports.clone()));
-        }
         let target = ProbeTarget {
             app: self.app.clone(),
             service: record.service.name.clone(),
             instance: self.id.clone(),
             directory: record.directory,
             ports: record.ports.clone(),
+            address: record.address,
             shim_pid: status.shim.pid,
             started_ms: status.started_ms,
             logs: LogReader::new(&self.context.data_dir),
@@ -218,6 +237,8 @@ impl InstanceTask {
             tokio::join!(prober.run(), reloader.run());
         });
         self.status.ports.clone_from(&record.ports);
+        self.status.has_private_ports = service.has_private_network();
+        self.status.unenforced_limits.clone_from(&record.processes.unenforced_limits);
         self.status.started_ms = Some(status.started_ms);
         self.on_shim_status(&status);
         let mut exited = status.exit.clone();
@@ -368,7 +389,8 @@ impl InstanceTask {
         let is_healthy = health.ready && is_running;
         let standby_reason = self.desired.borrow().standby_reason();
         self.status.ready = is_healthy && standby_reason.is_none();
-        let address = health.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let default_address = self.virtual_address().unwrap_or(Ipv4Addr::LOCALHOST);
+        let address = health.address.unwrap_or(default_address.into());
         self.status.standby_address = (is_healthy && standby_reason.is_some()).then_some(address);
         if self.status.ready {
             self.status.ready_ms.get_or_insert_with(now_ms);
@@ -439,7 +461,9 @@ impl InstanceTask {
         loop {
             let (processes, directory) = (processes.clone(), self.directory.clone());
             // This blocks for a few seconds at most, so `Tasks` need not track or cancel it.
-            let result = tokio::task::spawn_blocking(move || processes.kill_all(&directory)).await;
+            let kill =
+                move || processes.kill_all(&directory).map(|()| container::clean_up(&directory));
+            let result = tokio::task::spawn_blocking(kill).await;
             let Err(error) = result.unwrap_or_else(|error| Err(error.into())) else { return };
             let reason = Some(one_line(&error.to_string()));
             if self.status.reason != reason {
@@ -464,6 +488,7 @@ impl InstanceTask {
     fn finish(&mut self, exit: Exit) {
         tracing::info!(instance = self.id, cause = ?exit.cause, "instance ended");
         remove_values(&self.directory);
+        self.volume_locks.clear();
         self.mark_unready();
         self.status.phase = Phase::Exited;
         self.status.reason = None;
@@ -477,6 +502,8 @@ impl InstanceTask {
     /// Queues the status for writing if it has changed. The first reported exit is final, because a
     /// later one only reflects an earlier agent's cleanup.
     fn report_status(&mut self) {
+        // Containers must see the change before dependents start or a stop signal is sent.
+        self.network.iter().for_each(|network| network.update(&self.status));
         let has_exited =
             self.reported_status.as_ref().is_some_and(|reported| reported.phase == Phase::Exited);
         if !has_exited && self.reported_status.as_ref() != Some(&self.status) {

@@ -50,7 +50,7 @@ impl RegistryEntry {
             instance: record.instance.clone(),
             node: context.node.clone(),
             version: record.version.clone(),
-            address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+            address: record.address.unwrap_or(Ipv4Addr::LOCALHOST).into(),
             ports: ports.collect(),
             health: InstanceHealth::Failing,
             since_ms: now_ms(),

@@ -94,7 +94,7 @@ impl EnvironmentStore {
         let Ok(caller_env) = self.load(job.environment.as_ref()) else { return BTreeMap::new() };
         let referenced = references(&job.spec)
             .filter_map(|reference| Some((reference.name, caller_env.value(reference)?)));
-        let all = referenced.chain(caller_env.env_file_variables(&job.spec.name));
+        let all = referenced.chain(caller_env.env_file_variables(&job.spec));
         all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 

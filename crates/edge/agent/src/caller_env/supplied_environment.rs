@@ -58,8 +58,7 @@ pub struct EnvReference<'a> {
 
 /// Returns a service's references to its caller's environment.
 pub fn references(service: &Service) -> impl Iterator<Item = EnvReference<'_>> {
-    let templates = service.run.iter().chain(service.env.values());
-    templates.flat_map(|text| &text.segments).filter_map(|segment| match segment {
+    service.segments().filter_map(|segment| match segment {
         TemplateSegment::Env { name, default } => {
             Some(EnvReference { name, default: default.as_deref() })
         }
@@ -100,7 +99,8 @@ impl SuppliedEnvironment {
     }
 
     /// Returns the variables that an instance inherits, before Synod and the manifest add theirs.
-    pub(crate) fn inherited(&self, service: &str) -> BTreeMap<String, String> {
+    /// Of the caller's, a sandbox gets only `PATH`, and an image none.
+    pub(crate) fn inherited(&self, service: &Service) -> BTreeMap<String, String> {
         let has_injected_otel = opentelemetry::is_injected(&self.environment);
         let is_instance_specific = |name: &str| {
             IDENTITY_VARIABLES.contains(&name)
@@ -108,7 +108,10 @@ impl SuppliedEnvironment {
                 || has_injected_otel && name.starts_with(opentelemetry::PREFIX)
         };
         let caller_variables =
-            self.environment.iter().filter(|(name, _)| !is_instance_specific(name));
+            self.environment.iter().filter(|(name, _)| match &service.container {
+                Some(container) => container.image.is_none() && *name == "PATH",
+                None => !is_instance_specific(name),
+            });
         let caller_variables = caller_variables.map(|(name, value)| (name.clone(), value.clone()));
         let added = self
             .env_file_variables(service)
@@ -118,10 +121,14 @@ impl SuppliedEnvironment {
 
     /// Returns the variables from the service's `env_file`, except the port and identity variables
     /// that Synod sets.
-    pub(super) fn env_file_variables(&self, service: &str) -> impl Iterator<Item = (&str, &str)> {
-        let variables = self.env_files.get(service).into_iter().flatten();
+    pub(super) fn env_file_variables(
+        &self,
+        service: &Service,
+    ) -> impl Iterator<Item = (&str, &str)> {
+        let variables = self.env_files.get(&service.name).into_iter().flatten();
         let is_reserved = |name: &str| {
-            name == "PORT" || name.starts_with("PORT_") || IDENTITY_VARIABLES.contains(&name)
+            let is_port = name == "PORT" || name.starts_with("PORT_");
+            is_port && service.container.is_none() || IDENTITY_VARIABLES.contains(&name)
         };
         let added = variables.filter(move |(name, _)| !is_reserved(name));
         added.map(|(name, value)| (name.as_str(), value.as_str()))
@@ -146,8 +153,8 @@ impl SuppliedEnvironment {
         // Compare only if both have an `env_file`: adding or removing one already changes the
         // service's spec.
         if old.env_files.contains_key(name) && self.env_files.contains_key(name) {
-            let current: BTreeSet<_> = self.env_file_variables(name).collect();
-            let before: BTreeSet<_> = old.env_file_variables(name).collect();
+            let current: BTreeSet<_> = self.env_file_variables(service).collect();
+            let before: BTreeSet<_> = old.env_file_variables(service).collect();
             changed.extend(current.symmetric_difference(&before).map(|(name, _)| *name));
         }
         changed.into_iter().map(str::to_owned).collect()
@@ -276,7 +283,8 @@ mod tests {
             ("PORTAL", "p"),
             ("SYNOD_APP", "x"),
         ];
-        let inherited = caller(&caller_variables, &[("D", "d")], &file).inherited("s");
+        let inherited =
+            caller(&caller_variables, &[("D", "d")], &file).inherited(&service("run = 'x'"));
         let expected =
             [("A", "file"), ("HOME", "/h"), ("PORT", "1"), ("PORTAL", "p"), ("SYNOD_URL", "u")];
         assert_eq!(inherited, pairs(&expected));

@@ -26,22 +26,21 @@ impl Drop for ProcessGroupGuard {
     }
 }
 
-/// Runs `command` in `shell`. If it fails, the error contains the last line of its output.
-pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), HealthCheckError> {
+/// Runs `process`, which messages call `command`. If it fails, the error contains the last line of its output.
+pub(super) async fn run(command: &str, mut process: Command) -> Result<(), HealthCheckError> {
     let to_error = |error: io::Error| {
         HealthCheckError::no_response(format!("failed to run `{command}`: {error}"))
     };
     let (read, write) = spawn::pipe().map_err(to_error)?;
     let output = pipe::Receiver::from_owned_fd(read).map_err(to_error)?;
     let mut child = {
-        shell
-            .args(["-c", command])
+        process
             .stdin(Stdio::null())
             .stdout(write.try_clone().map_err(to_error)?)
             .stderr(write)
             .process_group(0);
         // Dropping the command closes our write ends of the pipe.
-        tokio::process::Command::from(shell).spawn().map_err(to_error)?
+        tokio::process::Command::from(process).spawn().map_err(to_error)?
     };
     let group = child.id().map(ProcessGroupGuard);
     let mut last_line = LastLine::default();
@@ -141,9 +140,9 @@ mod tests {
 
     #[tokio::test]
     async fn reports_command_failure() {
-        let run = async |command| {
+        let run = async |command: &str| {
             let mut shell = Command::new("/bin/sh");
-            shell.current_dir("/").env("X", "why");
+            shell.args(["-c", command]).current_dir("/").env("X", "why");
             run(command, shell).await
         };
         assert_eq!(run("test $PWD = / && echo fine").await, Ok(()));

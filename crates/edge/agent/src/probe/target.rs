@@ -48,6 +48,8 @@ pub(crate) struct ProbeTarget {
     /// The number of its data directory, if the service has data.
     pub(crate) directory: u32,
     pub(crate) ports: BTreeMap<String, u16>,
+    /// The virtual address of a container with a private network.
+    pub(crate) address: Option<Ipv4Addr>,
     /// The process id of its shim, from which its processes descend.
     pub(crate) shim_pid: u32,
     pub(crate) started_ms: u64,
@@ -65,6 +67,7 @@ impl ProbeTarget {
     pub(crate) fn describe(&self, action: &ProbeAction) -> String {
         match action {
             ProbeAction::Exec { command } => format!("`{command}`"),
+            ProbeAction::ExecArgs { args } => format!("`{}`", args.join(" ")),
             ProbeAction::Grpc { port, .. } => {
                 format!("gRPC health check on port {}", self.port_label(port))
             }
@@ -83,7 +86,13 @@ impl ProbeTarget {
         action: &ProbeAction,
     ) -> Result<Option<IpAddr>, HealthCheckError> {
         let result = match action {
-            ProbeAction::Exec { command } => self.probe_exec(command).await.map(|()| None),
+            ProbeAction::Exec { command } => {
+                let args = ["/bin/sh", "-c", command].map(str::to_owned);
+                self.probe_exec(command, &args).await.map(|()| None)
+            }
+            ProbeAction::ExecArgs { args } => {
+                self.probe_exec(&args.join(" "), args).await.map(|()| None)
+            }
             ProbeAction::Grpc { port, service } => self.probe_grpc(port, service).await,
             ProbeAction::Http { port, path } => self.probe_http(port, path).await,
             ProbeAction::Log { pattern } => self
@@ -95,7 +104,9 @@ impl ProbeTarget {
         };
         result.map_err(|error| {
             let text = match action {
-                ProbeAction::Exec { .. } | ProbeAction::Log { .. } => error.text,
+                ProbeAction::Exec { .. }
+                | ProbeAction::ExecArgs { .. }
+                | ProbeAction::Log { .. } => error.text,
                 _ => format!("{} {}", self.describe(action), error.text),
             };
             HealthCheckError { text: one_line(&text), ..error }
@@ -146,18 +157,20 @@ impl ProbeTarget {
         pending().await
     }
 
-    async fn probe_exec(&self, command: &str) -> Result<(), HealthCheckError> {
+    async fn probe_exec(&self, command: &str, args: &[String]) -> Result<(), HealthCheckError> {
         let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
         let instance = self.instance.clone();
+        let program = args.first().cloned().unwrap_or_default();
         // This blocking work finishes on its own, so `Tasks` need not track or cancel it.
-        let shell =
-            spawn_blocking(move || instance_command(&data_dir, &app, &instance, "/bin/sh")).await;
-        let shell = shell.unwrap_or_else(|error| Err(error.into()));
+        let process =
+            spawn_blocking(move || instance_command(&data_dir, &app, &instance, program)).await;
+        let process = process.unwrap_or_else(|error| Err(error.into()));
         let to_error =
             |error| HealthCheckError::no_response(format!("failed to run `{command}`: {error}"));
-        let mut shell = shell.map_err(to_error)?;
-        ProcessSet::mark_probe(&self.mark, &mut shell);
-        self.mask_failure(exec::run(command, shell).await).await
+        let mut process = process.map_err(to_error)?;
+        process.args(args.iter().skip(1));
+        ProcessSet::mark_probe(&self.mark, &mut process);
+        self.mask_failure(exec::run(command, process).await).await
     }
 
     async fn mask_failure(
@@ -257,8 +270,10 @@ impl ProbeTarget {
     async fn connect(&self, port: &str) -> Result<(TcpStream, IpAddr), HealthCheckError> {
         let number = self.ports.get(port).copied().unwrap_or_default();
         let mut refused = false;
-        for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
-            match TcpStream::connect((address, number)).await {
+        let ipv4 = IpAddr::from(self.address.unwrap_or(Ipv4Addr::LOCALHOST));
+        let ipv6 = self.address.is_none().then_some(Ipv6Addr::LOCALHOST.into());
+        for address in [ipv4].into_iter().chain(ipv6) {
+            match synod_netns::connect((address, number).into()).await {
                 // Without a listener, the kernel may connect a socket to itself.
                 Ok(stream) if stream.local_addr().ok() != stream.peer_addr().ok() => {
                     return Ok((stream, address));

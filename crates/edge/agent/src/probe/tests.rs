@@ -30,6 +30,7 @@ async fn server(responses: &'static [&'static str]) -> ProbeTarget {
         directory: 0,
         ports: BTreeMap::from([("http".into(), number)]),
         // No process has this id.
+        address: None,
         shim_pid: 1 << 30,
         started_ms: 0,
         logs: LogReader::new(std::path::Path::new("/nonexistent")),

@@ -6,10 +6,13 @@
 //!   ..3fa9/tls.key                one generation of all files
 //!   ..data -> ..3fa9              renaming this link replaces all files at once
 //!   tls.key -> ..data/tls.key
+//! mounted/tls.key                 a copy for a container that mounts this single file
 //! ```
 //!
 //! `files/` has the layout of a Kubernetes volume, which many file watchers know. The service's
 //! user owns the files but no directory, so it cannot redirect the writes of a root daemon.
+//! An image may switch to any user, so its files are readable by all, and only the top directory,
+//! which it does not mount, is private.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -20,21 +23,27 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use synod_spec::Service;
+use synod_spec::{MountSource, Service};
 use synod_sys::file::{Durability, is_writable_tmpfs, replace};
 use synod_sys::random;
 use synod_sys::user::{self, UserCredentials};
 
 use super::{ResolvedValues, SecretTexts};
+use crate::container::FILES_PATH;
 
 const CURRENT_LINK: &str = "..data";
 const SECRETS_FILE: &str = "secrets.json";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ValueDirectory {
     path: PathBuf,
     /// The user and group of a service that does not run as the daemon's user.
     owner: Option<(u32, u32)>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_for_image: bool,
+    /// The files that a container mounts singly.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    mounted: BTreeSet<String>,
 }
 
 impl ValueDirectory {
@@ -60,7 +69,17 @@ impl ValueDirectory {
             data_dir.join("files")
         };
         let path = parent.join(format!("synod-{}", random::hex(16)?));
-        Ok(Some(Self { path, owner: user.map(|user| (user.user, user.group)) }))
+        let owner = user.map(|user| (user.user, user.group));
+        let mounted = service.mounts().iter().filter_map(|mount| match &mount.source {
+            MountSource::File(name) => Some(name.clone()),
+            _ => None,
+        });
+        Ok(Some(Self {
+            path,
+            owner,
+            is_for_image: service.image().is_some(),
+            mounted: mounted.collect(),
+        }))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -68,6 +87,14 @@ impl ValueDirectory {
     }
 
     /// Returns the value of `SYNOD_FILES`.
+    pub(crate) fn files_in_instance(&self) -> PathBuf {
+        if self.is_for_image { FILES_PATH.into() } else { self.files() }
+    }
+
+    pub(crate) fn mounted_file(&self, name: &str) -> PathBuf {
+        self.path.join("mounted").join(name)
+    }
+
     pub(crate) fn files(&self) -> PathBuf {
         self.path.join("files")
     }
@@ -122,6 +149,9 @@ impl ValueDirectory {
                 path.push(component);
             }
             self.create_file(&path, content)?;
+            if self.mounted.contains(name) {
+                self.write_mounted_file(name, content)?;
+            }
         }
         replace_link(&files, CURRENT_LINK, &generation)?;
         // Existing links are replaced too, so that a watcher of the directory sees their names.
@@ -130,6 +160,17 @@ impl ValueDirectory {
         names
             .into_iter()
             .try_for_each(|name| replace_link(&files, name, &format!("{CURRENT_LINK}/{name}")))
+    }
+
+    /// Writes in place, because a mount does not follow a rename.
+    fn write_mounted_file(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let path = self.mounted_file(name);
+        let create = |parent| DirBuilder::new().recursive(true).mode(0o700).create(parent);
+        path.parent().map_or(Ok(()), create)?;
+        if !fs::read(&path).is_ok_and(|found| found == content) {
+            fs::write(&path, content)?;
+        }
+        fs::set_permissions(&path, Permissions::from_mode(0o644))
     }
 
     /// Removes replaced and incomplete generations. Any that remain go when the instance ends.
@@ -155,6 +196,9 @@ impl ValueDirectory {
         if !is_own_directory(path) {
             return Err(io::Error::other("another program has replaced it; restart the service"));
         }
+        if self.is_for_image && path != self.path {
+            return fs::set_permissions(path, Permissions::from_mode(0o755));
+        }
         let Some((_, group)) = self.owner else { return Ok(()) };
         chown(path, None, Some(group))?;
         fs::set_permissions(path, Permissions::from_mode(0o750))
@@ -163,6 +207,9 @@ impl ValueDirectory {
     fn create_file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let mut file = File::options().write(true).create_new(true).mode(0o400).open(path)?;
         file.write_all(content)?;
+        if self.is_for_image {
+            file.set_permissions(Permissions::from_mode(0o444))?;
+        }
         self.owner.map_or(Ok(()), |(user, group)| fchown(&file, Some(user), Some(group)))
     }
 }
@@ -207,7 +254,7 @@ mod tests {
     #[test]
     fn files_change_together() {
         let parent = tempfile::tempdir().unwrap();
-        let directory = ValueDirectory { path: parent.path().join("values"), owner: None };
+        let directory = ValueDirectory { path: parent.path().join("values"), ..Default::default() };
         let [old, new] = ["1", "2"].map(|text| values(&[("a", text), ("tls/b/key", text)]));
         directory.write(&old).unwrap();
         let old_file = directory.files().join("a").canonicalize().unwrap();
@@ -226,7 +273,7 @@ mod tests {
     #[test]
     fn replaced_directory_is_refused() {
         let [parent, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let directory = ValueDirectory { path: parent.path().join("values"), owner: None };
+        let directory = ValueDirectory { path: parent.path().join("values"), ..Default::default() };
         symlink(other.path(), directory.path()).unwrap();
         assert!(directory.write(&values(&[("a", "1")])).is_err());
         assert_eq!(fs::read_dir(other.path()).unwrap().count(), 0);

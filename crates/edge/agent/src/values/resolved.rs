@@ -90,9 +90,11 @@ impl ResolvedValues {
                     check_variable(&format!("secret {name}"), &self.secrets[&reference])?;
                     format!("{DELIMITER}{reference}{DELIMITER}")
                 }
-                TemplateSegment::InstanceFiles => {
-                    directory.map(ValueDirectory::files).unwrap_or_default().display().to_string()
-                }
+                TemplateSegment::InstanceFiles => directory
+                    .map(ValueDirectory::files_in_instance)
+                    .unwrap_or_default()
+                    .display()
+                    .to_string(),
                 _ => continue,
             };
             *segment = TemplateSegment::Literal(text);

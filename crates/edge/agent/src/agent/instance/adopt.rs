@@ -5,6 +5,7 @@ use synod_placement::{Exit, ExitCause};
 use synod_shim::Adoption;
 use synod_spec::{Health, Probe, ProbeAction};
 use synod_sys::clock::now_ms;
+use synod_sys::directory_lock::DirectoryLock;
 
 use super::{InstanceTask, shim_lost_exit};
 use crate::agent::registration::RegistryEntry;
@@ -13,13 +14,27 @@ use crate::last_start;
 use crate::offline;
 use crate::probe::PreviousHealth;
 use crate::process_set::ProcessSet;
+use crate::volumes::AppVolumes;
 
 impl InstanceTask {
+    /// Takes back the token, address and volumes of an instance that an earlier agent started.
+    pub(crate) fn reclaim(&mut self, record: &AssignmentRecord) {
+        let AssignmentRecord { app, service, slot, address, .. } = record;
+        self.register_token(&service.name, record.created_ms);
+        self.network =
+            Some(self.context.networks.join(app, service, *slot, *address, &self.status));
+        let volumes = AppVolumes::new(&self.context.data_dir, app).exclusive(service, *slot);
+        let in_use = volumes.iter().filter(|_| offline::has_shim(&self.directory));
+        self.volume_locks = in_use.filter_map(|dir| DirectoryLock::acquire(dir).ok()?).collect();
+    }
+
     /// Adopts an instance that an earlier agent started, and drives it until it exits.
     pub(crate) async fn run_adopted(mut self, record: AssignmentRecord) {
         let mut entry = RegistryEntry::new(self.context.clone(), &record, true);
         // Reserve the ports first, so that other instances that need them wait for this one.
-        self.ports = Some(self.context.ports.reserve(&self.name(), record.ports.clone()));
+        if record.address.is_none() {
+            self.ports = Some(self.context.ports.reserve(&self.name(), record.ports.clone()));
+        }
         let previous = PreviousHealth {
             ready: self
                 .reported_status
@@ -52,7 +67,11 @@ impl InstanceTask {
         let found = self.find_processes().await;
         let never_ran = self.status.pid.is_none() && self.status.exit.is_none();
         match (found, assignment) {
-            (Some(processes), Some(assignment)) => {
+            // Only the record has a container's address or an artifact's directory.
+            (Some(processes), Some(assignment))
+                if assignment.job.spec.container.is_none()
+                    && assignment.job.spec.artifact.is_none() =>
+            {
                 let record =
                     AssignmentRecord::new(&assignment, self.status.ports.clone(), processes);
                 // Best effort: the next agent can also recover without the record.
@@ -66,7 +85,7 @@ impl InstanceTask {
                 let _ = last_start::archive_and_remove(&self.directory);
                 return self.run_new(assignment).await;
             }
-            (Some(processes), None) => {
+            (Some(processes), _) => {
                 let directory = self.directory.clone();
                 // Processes that ignore the stop request are killed below.
                 let _ = tokio::task::spawn_blocking(move || offline::stop(&directory, None)).await;
@@ -95,7 +114,9 @@ impl InstanceTask {
 /// Kills probe commands left behind by an agent that was killed.
 async fn kill_stale_probes(record: &AssignmentRecord) {
     let Health { ready, live, start } = &record.service.health;
-    let is_command = |probe: &Probe| matches!(probe.action, ProbeAction::Exec { .. });
+    let is_command = |probe: &Probe| {
+        matches!(probe.action, ProbeAction::Exec { .. } | ProbeAction::ExecArgs { .. })
+    };
     if [ready, live, start].into_iter().flatten().any(is_command) {
         let processes = record.processes.clone();
         // This blocks for a few seconds at most, so `Tasks` need not track or cancel it.

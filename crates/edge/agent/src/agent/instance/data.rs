@@ -1,8 +1,7 @@
-//! Creates and locks an instance's data directory.
+//! Creates and locks an instance's data directory and volumes.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use synod_base::Backoff;
@@ -17,6 +16,7 @@ use super::InstanceTask;
 use crate::one_line::one_line;
 use crate::run_as::ServiceUser;
 use crate::start_check::InstanceStartError;
+use crate::volumes::{AppVolumes, create_private_dir};
 
 /// The polling interval for a locked directory. There is no notification when a lock is released.
 const LOCK_POLL_BACKOFF: Backoff = Backoff::from_millis(10, 1_000);
@@ -33,20 +33,49 @@ impl InstanceTask {
         let Some(dir) = assignment.job.spec.numbered_data_dir(slot, directory) else {
             return Ok(Some(None));
         };
+        let to_error = |source| InstanceStartError::DataUnavailable { dir: dir.clone(), source };
+        let Some(lock) = self.wait_for_lock(&dir, wait_reason).await.map_err(to_error)? else {
+            return Ok(None);
+        };
+        // Change the owner only under the lock, because the previous holder may have been writing
+        // files.
+        run_as.map_or(Ok(()), |run_as| run_as.prepare_data_dir(&dir))?;
+        Ok(Some(Some(lock)))
+    }
+
+    /// Locks the instance's exclusive volumes. Returns `None` if the start is cancelled.
+    pub(super) async fn lock_volumes(
+        &mut self,
+        assignment: &Assignment,
+    ) -> Result<Option<()>, InstanceStartError> {
+        let volumes = AppVolumes::new(&self.context.data_dir, &self.app);
+        for dir in volumes.exclusive(&assignment.job.spec, assignment.instance.slot) {
+            let reason = |dir: &Path, _: &Path| {
+                let name = dir.file_name().unwrap_or_default().display();
+                one_line(&format!("waiting for volume {name}, which another instance writes to"))
+            };
+            let lock = self.wait_for_lock(&dir, reason).await;
+            match lock.map_err(|source| InstanceStartError::MountUnavailable { dir, source })? {
+                Some(lock) => self.volume_locks.push(lock),
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(()))
+    }
+
+    /// Creates and locks `dir`. `reason` describes the wait, given `dir` and the daemon's directory.
+    async fn wait_for_lock(
+        &mut self,
+        dir: &Path,
+        reason: fn(&Path, &Path) -> String,
+    ) -> io::Result<Option<DirectoryLock>> {
         let mut delay = LOCK_POLL_BACKOFF.min;
         loop {
-            let lock = create_private_dir(&dir).and_then(|()| DirectoryLock::acquire(&dir));
-            match lock {
-                Ok(Some(lock)) => {
-                    // Change the owner only under the lock, because the previous holder may have
-                    // been writing files.
-                    run_as.map_or(Ok(()), |run_as| run_as.prepare_data_dir(&dir))?;
-                    return Ok(Some(Some(lock)));
-                }
-                Ok(None) => {}
-                Err(source) => return Err(InstanceStartError::DataUnavailable { dir, source }),
+            create_private_dir(dir)?;
+            if let Some(lock) = DirectoryLock::acquire(dir)? {
+                return Ok(Some(lock));
             }
-            self.status.reason = Some(wait_reason(&dir, &self.context.data_dir));
+            self.status.reason = Some(reason(dir, &self.context.data_dir));
             self.report_status();
             tokio::select! {
                 biased;
@@ -55,15 +84,6 @@ impl InstanceTask {
             }
         }
     }
-}
-
-/// Creates the directory with mode 0700, and its parents with the default mode.
-fn create_private_dir(dir: &Path) -> io::Result<()> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    dir.parent().map_or(Ok(()), fs::create_dir_all)?;
-    DirBuilder::new().mode(0o700).create(dir)
 }
 
 /// Describes the process that holds the lock. Names its daemon if that is another one, since this

@@ -1,4 +1,4 @@
-//! Prepares and starts the process of an assigned instance.
+//! Prepares and starts an assigned instance.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -20,11 +20,14 @@ use synod_sys::user::SystemUser;
 use tokio::time::{Instant, timeout_at};
 
 use super::{DesiredMode, InstanceTask, shim_lost_exit};
+use crate::agent::networks::NetworkMember;
 use crate::assignment_record::AssignmentRecord;
 use crate::caller_env::{EnvReference, SuppliedEnvironment, references};
+use crate::container_spec::ContainerSpecBuilder;
 use crate::environment::{EnvironmentBuilder, UnboundAddress};
 use crate::one_line::one_line;
 use crate::process_set::ProcessSet;
+use crate::resolved_service::ResolvedService;
 use crate::run_as::ServiceUser;
 use crate::start_check::{InstanceStartError, find_program};
 use crate::token::InstanceToken;
@@ -37,130 +40,159 @@ const OPTIONAL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A started instance's shim connection, initial status and record.
 pub(super) type LaunchedInstance = (ShimLink, ShimStatus, AssignmentRecord);
 
+/// An instance with all references resolved, except that secrets are still placeholders.
+struct PreparedInstance {
+    record: AssignmentRecord,
+    command: Vec<String>,
+    environment: BTreeMap<String, String>,
+    files: Option<ValueDirectory>,
+    caller_env: Arc<SuppliedEnvironment>,
+}
+
 impl InstanceTask {
     /// Starts the instance. If it does not start, returns the exit to report.
     pub(super) async fn launch(
         &mut self,
         assignment: &Assignment,
     ) -> Result<LaunchedInstance, Exit> {
+        let launched = self.try_launch(assignment).await;
+        launched.map_err(|error| start_failed_exit(&error))?.ok_or_else(cancelled_exit)
+    }
+
+    /// Returns `None` if the start is cancelled.
+    async fn try_launch(
+        &mut self,
+        assignment: &Assignment,
+    ) -> Result<Option<LaunchedInstance>, InstanceStartError> {
         if *self.desired.borrow_and_update() >= DesiredMode::Finish {
-            return Err(cancelled_exit());
+            return Ok(None);
         }
         if !assignment.is_current() {
             // The job has changed, so the instance is about to be replaced.
             self.start_cancelled().await;
-            return Err(cancelled_exit());
+            return Ok(None);
         }
-        let service = &assignment.job.spec;
-        let run_as = match &service.user {
-            Some(name) => {
-                Some(ServiceUser::find(name).await.map_err(|error| start_failed_exit(&error))?)
-            }
-            None => None,
+        let resolved = ResolvedService::load(&self.context.data_dir, &assignment.job.spec).await?;
+        let run_as = resolved.run_as.as_ref();
+        let Some(data_lock) = self.lock_data_dir(assignment, run_as).await? else {
+            return Ok(None);
         };
-        let lock = self.lock_data_dir(assignment, run_as.as_ref()).await;
-        let Some(data_lock) = lock.map_err(|error| start_failed_exit(&error))? else {
-            return Err(cancelled_exit());
-        };
-        let values = self.fetch_values(assignment).await.ok_or_else(cancelled_exit)?;
-        self.register_token(&service.name, assignment.instance.created_ms);
-        let prepared = self.prepare(assignment, &values, run_as.as_ref()).await;
-        let Some((spec, record, caller_env)) =
-            prepared.map_err(|error| start_failed_exit(&error))?
-        else {
-            return Err(cancelled_exit());
-        };
-        let started = self.start(spec, &record, &caller_env, &values, data_lock).await;
-        match started {
-            Ok((link, status)) => Ok((link, status, record)),
+        let Some(()) = self.lock_volumes(assignment).await? else { return Ok(None) };
+        let Some(values) = self.fetch_values(assignment).await else { return Ok(None) };
+        self.register_token(&resolved.service.name, assignment.instance.created_ms);
+        let prepared = self.prepare(assignment, &resolved, &values).await?;
+        let Some(prepared) = prepared else { return Ok(None) };
+        match self.start(assignment, &resolved, &prepared, &values, data_lock).await {
+            Ok((link, status)) => Ok(Some((link, status, prepared.record))),
             Err(error) => {
-                self.kill_orphans(&record.processes).await;
-                Err(start_failed_exit(&error))
+                self.kill_orphans(&prepared.record.processes).await;
+                Err(error)
             }
         }
     }
 
-    /// Resolves the ports, environment and program, and writes the files. Secrets are still
-    /// placeholders in the result. Returns `None` if the start is cancelled.
+    /// Resolves the ports, command and environment, and writes the files. Returns `None` if the
+    /// start is cancelled.
     async fn prepare(
         &mut self,
         assignment: &Assignment,
+        resolved: &ResolvedService,
         values: &ResolvedValues,
-        run_as: Option<&ServiceUser>,
-    ) -> Result<Option<(ShimSpec, AssignmentRecord, Arc<SuppliedEnvironment>)>, InstanceStartError>
-    {
-        let service = &assignment.job.spec;
-        let Some(ports) = self.reserve_ports(&service.ports).await? else { return Ok(None) };
+    ) -> Result<Option<PreparedInstance>, InstanceStartError> {
+        let service = &resolved.service;
+        let Some(ports) = self.reserve_ports(service).await? else { return Ok(None) };
         let caller_env = self.context.environments.load(assignment.job.environment.as_ref());
         let caller_env = caller_env.map_err(InstanceStartError::EnvironmentUnreadable)?;
-        let user = run_as.map(|run_as| &run_as.user);
-        let credentials = run_as.and_then(ServiceUser::credentials);
-        let directory = ValueDirectory::choose(&self.context.data_dir, service, credentials);
-        let directory = directory.map_err(InstanceStartError::Values)?;
-        let substituted = values.substitute(caller_env.substitute(service), directory.as_ref());
+        let user = resolved.run_as.as_ref().map(|run_as| &run_as.user);
+        let files = ValueDirectory::choose(&self.context.data_dir, service, resolved.credentials());
+        let files = files.map_err(InstanceStartError::Values)?;
+        let substituted = values.substitute(caller_env.substitute(service), files.as_ref());
         let substituted = substituted.map_err(InstanceStartError::Values)?;
+        let mut inherited = resolved.image_variables();
+        inherited.extend(caller_env.inherited(service));
         let Some((command, mut environment)) =
-            self.resolve_command(assignment, &substituted, &caller_env, &ports, user).await
+            self.resolve_command(assignment, &substituted, &inherited, &ports, user).await
         else {
             return Ok(None);
         };
-        self.write_values(directory.clone(), values).map_err(InstanceStartError::Values)?;
-        if let Some(directory) = directory.as_ref().filter(|_| !service.files.is_empty()) {
-            environment.insert(FILES_VARIABLE.to_owned(), directory.files().display().to_string());
+        self.write_values(files.clone(), values).map_err(InstanceStartError::Values)?;
+        if let Some(files) = files.as_ref().filter(|_| !service.files.is_empty()) {
+            let path = files.files_in_instance().display().to_string();
+            environment.insert(FILES_VARIABLE.to_owned(), path);
         }
-        let processes = ProcessSet::create().map_err(InstanceStartError::ProcessMark)?;
-        let record = AssignmentRecord::new(assignment, ports, processes);
-        environment.insert(MARK_VARIABLE.to_owned(), record.processes.mark.clone());
-        let program = match resolve_program(service, &command, &environment, run_as) {
-            Ok(program) => program,
-            Err(error) => {
-                // Save the environment, so that `synod env` can show the PATH that was searched.
-                if let Err(error) = self.write_records(&record, &environment) {
-                    tracing::warn!(instance = self.id, %error, "failed to save the instance's start records");
-                }
-                self.kill_orphans(&record.processes).await;
-                return Err(error);
-            }
+        let processes = ProcessSet::with_limits(&service.resources);
+        let processes = processes.map_err(InstanceStartError::ProcessMark)?;
+        environment.insert(MARK_VARIABLE.to_owned(), processes.mark.clone());
+        let mut record = AssignmentRecord::new(assignment, ports, processes);
+        record.address = self.virtual_address();
+        record.service.dir.clone_from(&service.dir);
+        Ok(Some(PreparedInstance { record, command, environment, files, caller_env }))
+    }
+
+    fn shim_spec(
+        &self,
+        assignment: &Assignment,
+        resolved: &ResolvedService,
+        prepared: &PreparedInstance,
+    ) -> Result<ShimSpec, InstanceStartError> {
+        let ResolvedService { service, image, run_as } = resolved;
+        let PreparedInstance { record, command, environment, files, caller_env } = prepared;
+        let program = match image {
+            // Only the runtime can search the image.
+            Some(_) => PathBuf::new(),
+            None => resolve_program(service, command, environment, run_as.as_ref())?,
         };
+        let (data_dir, app) = (&self.context.data_dir, &assignment.app.app);
+        let builder =
+            ContainerSpecBuilder { data_dir, app, resolved, record, files: files.as_ref() };
+        let container = service.container.as_ref().map(|container| builder.build(container));
         let signal = Signal::parse(&service.stop.signal).unwrap_or(Signal::TERM);
         let (logs, slot) = (&self.context.logs_dir, assignment.instance.slot);
-        let spec = ShimSpec {
+        Ok(ShimSpec {
             instance: self.id.clone(),
             directory: self.directory.path().to_owned(),
             log_directory: slot_directory(logs, &self.app, &service.name, slot),
             log_limits: self.context.log_limits,
             program,
-            args: command,
-            environment,
+            args: command.clone(),
+            environment: environment.clone(),
             working_directory: service.dir.clone(),
             cgroup: record.processes.cgroup.clone(),
             stop_signal: signal.get(),
             stop_grace_ms: millis(service.stop.grace),
             orphan_after_ms: assignment.app.orphan_after_ms,
-            credentials: credentials.cloned().map(Into::into),
+            credentials: resolved.credentials().cloned().map(Into::into),
             // Some programs exit when stdin closes, such as watchers and servers with a prompt.
             open_input: service.kind == Kind::Service && !service.close_stdin,
             is_service: service.kind == Kind::Service,
             open_files: Some(caller_env.open_files.unwrap_or_else(initial_open_files)),
             umask: caller_env.umask,
             main_process_only: false,
-            value_directory: directory.map(|directory| directory.path().to_owned()),
-        };
-        Ok(Some((spec, record, caller_env)))
+            value_directory: files.as_ref().map(|files| files.path().to_owned()),
+            limit_cgroups: record.processes.limit_cgroups.clone(),
+            container: container.transpose()?,
+        })
     }
 
     /// Reserves the ports. Waits while another instance holds a fixed one, as after a service is
     /// renamed. Returns `None` if the start is cancelled.
     async fn reserve_ports(
         &mut self,
-        requested: &[Port],
+        service: &Service,
     ) -> Result<Option<BTreeMap<String, u16>>, InstanceStartError> {
+        // A fixed port in a container's own namespace cannot collide with another.
+        let is_private = |port: &Port| port.number.is_some() && service.has_private_network();
+        let (private, requested): (Vec<_>, Vec<_>) =
+            service.ports.iter().cloned().partition(is_private);
         let mut freed = self.context.ports.subscribe_to_releases();
         loop {
             freed.mark_unchanged();
-            match self.context.ports.allocate(&self.name(), requested) {
+            match self.context.ports.allocate(&self.name(), &requested) {
                 Ok(reservation) => {
-                    let numbers = reservation.numbers.clone();
+                    let mut numbers = reservation.numbers.clone();
+                    numbers.extend(
+                        private.into_iter().filter_map(|port| Some((port.name, port.number?))),
+                    );
                     self.ports = Some(reservation);
                     return Ok(Some(numbers));
                 }
@@ -184,13 +216,12 @@ impl InstanceTask {
         &mut self,
         assignment: &Assignment,
         service: &Service,
-        caller_env: &SuppliedEnvironment,
+        inherited: &BTreeMap<String, String>,
         ports: &BTreeMap<String, u16>,
         user: Option<&SystemUser>,
     ) -> Option<(Vec<String>, BTreeMap<String, String>)> {
         let mut addresses = self.context.addresses.clone();
         let optional_deadline = Instant::now() + OPTIONAL_ADDRESS_TIMEOUT;
-        let inherited = caller_env.inherited(&service.name);
         let api_variables = self.token.as_ref().map(InstanceToken::environment).unwrap_or_default();
         loop {
             let address_book = addresses.borrow_and_update().clone();
@@ -203,7 +234,7 @@ impl InstanceTask {
                 ports,
                 addresses: &address_book,
                 user,
-                inherited: &inherited,
+                inherited,
                 api_variables: &api_variables,
             };
             let command = builder.command();
@@ -239,15 +270,31 @@ impl InstanceTask {
 
     async fn start(
         &mut self,
-        mut spec: ShimSpec,
-        record: &AssignmentRecord,
-        caller_env: &SuppliedEnvironment,
+        assignment: &Assignment,
+        resolved: &ResolvedService,
+        prepared: &PreparedInstance,
         values: &ResolvedValues,
         data_lock: Option<DirectoryLock>,
-    ) -> Result<(ShimLink, ShimStatus), std::io::Error> {
+    ) -> Result<(ShimLink, ShimStatus), InstanceStartError> {
         self.status.reason = None;
-        self.write_records(record, &spec.environment)?;
+        // Write the records even if the program is missing, so that `synod env` can show the PATH
+        // that was searched.
+        let written = self.write_records(prepared);
+        let mut spec = self.shim_spec(assignment, resolved, prepared)?;
+        written.map_err(InstanceStartError::Shim)?;
+        let flushed = self.network.as_ref().map_or(Ok(()), NetworkMember::flush);
+        flushed.map_err(InstanceStartError::NetworkTable)?;
         values.secret_texts().fill(&mut spec.environment);
+        let mark = &prepared.record.processes.mark;
+        let started = self.context.shim_launcher.start(&spec, mark, data_lock).await;
+        started.map_err(InstanceStartError::Shim)
+    }
+
+    fn write_records(&self, prepared: &PreparedInstance) -> std::io::Result<()> {
+        let PreparedInstance { record, environment, caller_env, .. } = prepared;
+        self.directory.create()?;
+        self.directory.write_assignment(record)?;
+        self.directory.write_environment(environment)?;
         // Save the referenced values, so that `SecretMask` can hide them in probe output. The saved
         // environment is not enough: a value may be only a part of a variable or of an argument.
         let values: BTreeMap<_, _> = references(&record.service)
@@ -258,20 +305,7 @@ impl InstanceTask {
                 ))
             })
             .collect();
-        if !values.is_empty() {
-            self.directory.write_references(&values)?;
-        }
-        self.context.shim_launcher.start(&spec, &record.processes.mark, data_lock).await
-    }
-
-    fn write_records(
-        &self,
-        record: &AssignmentRecord,
-        environment: &BTreeMap<String, String>,
-    ) -> std::io::Result<()> {
-        self.directory.create()?;
-        self.directory.write_assignment(record)?;
-        self.directory.write_environment(environment)
+        if values.is_empty() { Ok(()) } else { self.directory.write_references(&values) }
     }
 
     /// Waits until the instance should no longer start.
