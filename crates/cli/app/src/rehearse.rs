@@ -16,10 +16,11 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use synod_agent::SuppliedEnvironment;
-use synod_build::builds::{self, BuildPolicy};
+use synod_build::builds;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{CliSession, block_on};
 use synod_datadir::StoreChoice;
+use synod_images::ImageWriter;
 use synod_isolation::sandbox::{self, Sandbox};
 use synod_isolation::{DataCopy, RealApp};
 use synod_operation::{Failure, FailureKind, Interrupts};
@@ -121,6 +122,7 @@ struct PreparedApp {
     hidden_dirs: BTreeSet<PathBuf>,
     /// The directories that the running app uses.
     live_dirs: Vec<PathBuf>,
+    _image_lock: Option<ImageWriter>,
 }
 
 pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
@@ -137,10 +139,14 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
         network,
         hidden_dirs,
         live_dirs,
+        ..
     } = &prepared;
+    let images = synod_isolation::image_store(app, &session.data_dir);
+    let images = images.as_deref();
     // Enter the sandbox between the two `block_on` calls, because only a single-threaded process
     // can create a user namespace.
-    let sandbox = network.map(|network| Sandbox::enter(network, hidden_dirs)).transpose()?;
+    let sandbox =
+        network.map(|network| Sandbox::enter(app, network, hidden_dirs, images)).transpose()?;
     let mut allow_list = args.allow.clone();
     let mut unwatched_dirs = vec![session.data_dir.path().to_owned(), scratch.path().to_owned()];
     if sandbox.is_some() {
@@ -163,6 +169,7 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
         scratch,
         copy: data_copy,
         sandbox: sandbox.as_ref(),
+        images,
         app,
         caller_env,
         values,
@@ -227,25 +234,23 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     real_app.check_builds(&app, &args.allow)?;
     if network != Some(NetworkMode::Private) {
         real_app.check_ports(&app, &args.allow)?;
+        real_app
+            .unpublish_taken_ports(&mut app)
+            .iter()
+            .for_each(|warning| session.terminal.info(warning));
     }
-    let (terminal, build_policy) = (&session.terminal, BuildPolicy::IfChanged);
+    let terminal = &session.terminal;
     // Build in the real data directory, so that `synod up` reuses the builds.
     let build_lock =
         builds::AppLock::acquire(&app, &session.data_dir, terminal, &mut interrupts).await?;
-    drop(
-        builds::build_all(
-            &app,
-            &build_lock,
-            &session.data_dir,
-            build_policy,
-            terminal,
-            &mut interrupts,
-        )
-        .await?,
-    );
+    let image_lock =
+        crate::images::prepare(session, &mut app, &build_lock, &mut interrupts).await?;
     drop(build_lock);
     let live_dirs = live_data::save(session, args, &app.name, &mut data_copy).await?;
     data_copy.redirect(&mut app);
+    for note in synod_isolation::protect_binds(&mut app, &scratch.session().data_dir, &args.allow) {
+        terminal.info(&note);
+    }
     synod_isolation::set_daemon(&mut app, &scratch.session().data_dir);
     let prepared = PreparedApp {
         scratch,
@@ -258,6 +263,7 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
         network,
         hidden_dirs,
         live_dirs,
+        _image_lock: image_lock,
     };
     Ok((prepared, interrupts))
 }

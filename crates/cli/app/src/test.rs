@@ -4,6 +4,7 @@ mod data;
 mod mounts;
 mod persistent_copy;
 mod sagas;
+mod shared_images;
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::{app_server, launch};
 use synod_datadir::{secret_variables, test_sandbox};
+use synod_images::ImageWriter;
 use synod_isolation::RealApp;
 use synod_jobs::AppState;
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
@@ -85,6 +87,7 @@ struct PreparedTest {
     app: App,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,
     build_lock: AppLock,
+    image_lock: Option<ImageWriter>,
     interrupts: Interrupts,
 }
 
@@ -99,7 +102,7 @@ pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
     let is_sandboxed = mounts.is_some();
     // Enter the sandbox between the two async runtimes, because only a single-threaded process can
     // create a user namespace.
-    mounts.map_or(Ok(()), |mounts| mounts.enter(&session.data_dir))?;
+    mounts.map_or(Ok(()), |mounts| mounts.enter(&prepared.app, &session.data_dir))?;
     run_app_command(session, run_test(session, args, prepared, is_sandboxed))
 }
 
@@ -130,9 +133,11 @@ async fn prepare(
     let real = RealApp::find(&app, &session.data_dir).await?;
     real.check_builds(&app, &args.allow)?;
     real.check_ports(&app, &args.allow)?;
+    real.unpublish_taken_ports(&mut app).iter().for_each(|warning| session.terminal.info(warning));
     let mounts = data::prepare(session, args, &real, &mut app)?;
     synod_isolation::set_daemon(&mut app, &session.data_dir);
-    Ok(Some((PreparedTest { app, sagas, build_lock, interrupts }, mounts)))
+    let image_lock = shared_images::borrow(session, &mut app)?;
+    Ok(Some((PreparedTest { app, sagas, build_lock, image_lock, interrupts }, mounts)))
 }
 
 async fn stop_idle_daemon(session: &CliSession) -> Result<()> {
@@ -145,7 +150,7 @@ async fn run_test(
     prepared: PreparedTest,
     is_sandboxed: bool,
 ) -> Result<Exit> {
-    let PreparedTest { app, sagas, build_lock, mut interrupts } = prepared;
+    let PreparedTest { app, sagas, build_lock, image_lock: _image_lock, mut interrupts } = prepared;
     let name = app.name.clone();
     let orphan_after = Some(ORPHAN_AFTER);
     let watchdog = Watchdog::for_app(session, &name)?;

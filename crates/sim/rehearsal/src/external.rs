@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_spec::{App, Template, TemplateSegment};
+use synod_spec::{App, Service, Template, TemplateSegment};
 
 /// An address outside the app, and the value that names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,15 +51,19 @@ pub fn external_addresses(
     app: &App,
     files: &BTreeMap<String, BTreeMap<String, String>>,
 ) -> Vec<ExternalAddress> {
-    let ports = app.services.values().flat_map(|service| &service.ports);
-    let app_ports: BTreeSet<u16> = ports.filter_map(|port| port.number).collect();
+    let app_ports: BTreeSet<u16> =
+        app.services.values().flat_map(Service::fixed_host_ports).collect();
     let mut found = BTreeSet::new();
-    let mut scan = |name: &str, text: &str| {
-        let addresses =
-            addresses(name, text).into_iter().filter(|address| !is_internal(address, &app_ports));
-        found.extend(addresses.map(|address| ExternalAddress { name: name.to_owned(), address }));
-    };
     for service in app.services.values() {
+        let mut scan = |name: &str, text: &str| {
+            let addresses = addresses(name, text).into_iter().filter(|address| {
+                !(is_internal(address, &app_ports)
+                    || service.has_private_network() && is_in_private_network(address, app))
+            });
+            found.extend(
+                addresses.map(|address| ExternalAddress { name: name.to_owned(), address }),
+            );
+        };
         for (name, value) in files.get(&service.name).into_iter().flatten() {
             if !service.env.contains_key(name) {
                 scan(name, value);
@@ -99,6 +103,18 @@ fn is_internal(address: &str, app_ports: &BTreeSet<u16>) -> bool {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     [host, address].iter().any(|host| ["0.0.0.0", "[::]", "::"].contains(host))
         || is_loopback(host) && port.parse().is_ok_and(|port| app_ports.contains(&port))
+}
+
+/// Returns whether a container reaches itself or a service of `app` at `address`.
+fn is_in_private_network(address: &str, app: &App) -> bool {
+    let address = address.split_once("://").map_or(address, |(_, address)| address);
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let with_slot = host.split_once('.').filter(|(slot, _)| slot.parse::<u32>().is_ok());
+    let name = with_slot.map_or(host, |(_, name)| name);
+    let containers = app.services.values().filter_map(|service| service.container.as_ref());
+    let aliases =
+        containers.flat_map(|container| container.aliases.iter().chain(&container.hostname));
+    is_loopback(host) || app.services.keys().chain(aliases).any(|known| known == name)
 }
 
 fn is_loopback(host: &str) -> bool {

@@ -149,7 +149,7 @@ impl DataCopy {
     pub fn reset(&self) -> Result<()> {
         let (original, data) = (self.base.join(ORIGINAL_DIR), self.base.join(WORKING_COPY_DIR));
         if data.exists() {
-            fs::remove_dir_all(&data)
+            synod_images::remove_tree(&data)
                 .with_context(|| format!("cannot remove {}", data.display()))?;
         }
         DirBuilder::new().mode(0o700).create(&data)?;

@@ -1,5 +1,6 @@
 //! Keeps the app that `synod rehearse` or `synod test` starts apart from the real app.
 
+mod containers;
 mod copy;
 mod paths;
 mod real_app;
@@ -9,6 +10,7 @@ pub mod sandbox;
 use synod_datadir::DataDir;
 use synod_spec::{App, Template};
 
+pub use containers::{image_store, protect_binds, share_images};
 pub use copy::{DataCopy, temporary_directory};
 pub use paths::{is_allowed, resolve};
 pub use real_app::RealApp;

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use synod_agent::offline;
+use synod_agent::{offline, variable_name};
 use synod_client::AdminClient;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
@@ -79,19 +79,37 @@ impl RealApp {
         Ok(())
     }
 
+    /// Removes the published ports of `copy` that are taken. Returns a warning for each.
+    pub fn unpublish_taken_ports(&self, copy: &mut App) -> Vec<String> {
+        let real_ports = self.running_services.iter().flat_map(|service| &service.ports);
+        let real: Vec<_> = real_ports.flat_map(|port| &port.publish).collect();
+        let mut warnings = Vec::new();
+        for (name, service) in &mut copy.services {
+            for port in &mut service.ports {
+                let taken = port.publish.extract_if(.., |address| {
+                    real.contains(&&*address) || is_in_use(address.port())
+                });
+                warnings.extend(taken.map(|address| {
+                    format!(
+                        "warning: {address} is in use, so requests to it do not reach the copy's \
+                     {name}; use ${}_URL",
+                        variable_name(name)
+                    )
+                }));
+            }
+        }
+        warnings
+    }
+
     /// Fails if a fixed port of `copy` belongs to another process, which would get the copy's requests.
     pub fn check_ports(&self, copy: &App, allow_list: &[String]) -> Result<()> {
         // Check the real services' fixed ports too, because such a port is free while its service
         // restarts.
         let real_ports: BTreeSet<u16> =
-            self.running_services.iter().flat_map(fixed_ports).collect();
-        let is_taken = |port: &u16| {
-            real_ports.contains(port)
-                || synod_sys::port::check(*port)
-                    .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
-        };
+            self.running_services.iter().flat_map(Service::fixed_host_ports).collect();
+        let is_taken = |port: &u16| real_ports.contains(port) || is_in_use(*port);
         for service in copy.services.values() {
-            let Some(port) = fixed_ports(service).find(is_taken) else { continue };
+            let Some(port) = service.fixed_host_ports().find(is_taken) else { continue };
             let name = &service.name;
             if allow_list.contains(&format!("{name}.ports")) {
                 continue;
@@ -118,8 +136,8 @@ fn without_profile(manifest: &Path, data_dir: &DataDir) -> Option<App> {
     synod_manifest::parse(&text, &resolve(manifest), &options).ok()
 }
 
-fn fixed_ports(service: &Service) -> impl Iterator<Item = u16> + '_ {
-    service.ports.iter().filter_map(|port| port.number)
+fn is_in_use(port: u16) -> bool {
+    synod_sys::port::check(port).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
 /// Returns `dir`, and the numbered directories that rebuilds have created beside it.

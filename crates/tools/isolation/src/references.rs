@@ -17,7 +17,8 @@ pub fn check_references(
     directories: &BTreeSet<PathBuf>,
     allow_list: &[String],
 ) -> Result<()> {
-    for service in app.services.values() {
+    // The paths of an image are not the host's.
+    for service in app.services.values().filter(|service| service.image().is_none()) {
         let service_dirs: Vec<PathBuf> = service.directories().map(|dir| resolve(&dir)).collect();
         let protected_dirs: Vec<&PathBuf> =
             directories.iter().filter(|dir| dir.exists() || service_dirs.contains(dir)).collect();

@@ -6,10 +6,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::env;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use rustix::mount::{MountFlags, mount_remount};
 use synod_spec::App;
 use synod_sys::namespace::{Namespaces, NetworkMode};
 
@@ -62,13 +66,27 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Moves this process, which must have one thread, into the sandbox.
-    pub fn enter(network: NetworkMode, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
+    /// Moves this process, which must have one thread, into the sandbox. The image store `images`
+    /// stays visible.
+    pub fn enter(
+        app: &App,
+        network: NetworkMode,
+        hidden: &BTreeSet<PathBuf>,
+        images: Option<&Path>,
+    ) -> Result<Self> {
+        if app.services.values().any(|service| service.container.is_some()) {
+            // Shims could not get the subordinate ids from inside another user namespace.
+            synod_sys::user_namespace::enter()?;
+        }
         let namespaces = Namespaces::enter(network)
             .context("cannot create the sandbox; --sandbox off runs without it")?;
         // The lazy filter skips directories whose parent has just been hidden.
         for dir in hidden.iter().filter(|dir| dir.is_dir()) {
-            namespaces.hide(dir).with_context(|| hide_error_message(dir))?;
+            let result = match images.filter(|images| images.starts_with(dir)) {
+                Some(images) => hide_except(&namespaces, dir, images),
+                None => namespaces.hide(dir),
+            };
+            result.with_context(|| hide_error_message(dir))?;
         }
         if network == NetworkMode::Private {
             for dir in SOCKET_DIRS.map(Path::new).into_iter().filter(|dir| dir.is_dir()) {
@@ -101,6 +119,14 @@ impl Sandbox {
         }
         Ok(())
     }
+}
+
+fn hide_except(namespaces: &Namespaces, dir: &Path, visible: &Path) -> io::Result<()> {
+    let handle = File::open(visible)?;
+    namespaces.mount_scratch(dir)?;
+    fs::create_dir_all(visible)?;
+    namespaces.bind(format!("/proc/self/fd/{}", handle.as_raw_fd()).as_ref(), visible)?;
+    Ok(mount_remount(dir, MountFlags::BIND | MountFlags::RDONLY, "")?)
 }
 
 fn hide_error_message(dir: &Path) -> String {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -63,6 +64,8 @@ pub(super) struct SeedRunner<'a> {
     pub(super) copy: &'a DataCopy,
     pub(super) sandbox: Option<&'a Sandbox>,
     pub(super) app: &'a App,
+    /// The real image store, if the app needs it.
+    pub(super) images: Option<&'a Path>,
     pub(super) caller_env: &'a SuppliedEnvironment,
     pub(super) values: &'a RehearsalValues,
     /// The external resources that the app may use.
@@ -113,6 +116,8 @@ impl SeedRunner<'_> {
         let file_stamps = self.files.scan();
         let (session, tasks) = (self.scratch.session(), Tasks::new());
         self.store.choose(&session.data_dir).await?;
+        self.images
+            .map_or(Ok(()), |images| synod_isolation::share_images(images, &session.data_dir))?;
         let (proxy, kill_requests) = FaultProxy::new(&tasks);
         let proxy_routes = ProxyRoutes::open(self.app, &proxy).await?;
         let watchdog = Watchdog::for_app(session, &self.app.name)?;
@@ -220,7 +225,7 @@ impl SeedRun<'_> {
 
     async fn check_file_isolation(&self) -> Result<()> {
         let SeedRunner { scratch, app, allow_list, files, .. } = self.runner;
-        ensure_no_outside_writes(&self.client, &app.name, scratch.path(), allow_list).await?;
+        ensure_no_outside_writes(&self.client, app, scratch.path(), allow_list).await?;
         files.ensure_unchanged(&self.file_stamps)
     }
 

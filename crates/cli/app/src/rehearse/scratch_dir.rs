@@ -1,7 +1,5 @@
 //! The temporary directory of a rehearsal.
 
-use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -41,9 +39,14 @@ impl ScratchDir {
     /// Removes the state of the previous seed's daemon.
     pub(super) fn reset(&self) -> Result<()> {
         let state = self.session.data_dir.path();
-        match fs::remove_dir_all(state) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.with_context(|| format!("cannot remove {}", state.display())),
-        }
+        synod_images::remove_tree(state)
+            .with_context(|| format!("cannot remove {}", state.display()))
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        // `TempDir` cannot remove the files of a container's users.
+        let _ = synod_images::remove_tree(self.dir.path());
     }
 }

@@ -1,9 +1,10 @@
 //! Decides whether a test runs on the services' real `data` directories or on a copy.
 
 use anyhow::{Context, Result};
+use synod_agent::AppVolumes;
 use synod_cli_session::CliSession;
 use synod_datadir::{DataDir, test_only, test_sandbox};
-use synod_isolation::{DataCopy, RealApp, check_references, resolve, sandbox};
+use synod_isolation::{DataCopy, RealApp, check_references, protect_binds, resolve, sandbox};
 use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
 
@@ -42,9 +43,9 @@ pub(super) fn prepare(
             );
             return Err(Failure::new(FailureKind::Conflict, message).into());
         }
-        if !args.in_place
-            && directories.iter().any(|dir| real_app.data_dirs.contains(dir) && dir.exists())
-        {
+        let has_real_data = AppVolumes::new(&daemon_dir, &app.name).path().exists()
+            || directories.iter().any(|dir| real_app.data_dirs.contains(dir) && dir.exists());
+        if !args.in_place && has_real_data {
             terminal.info(
                 "warning: this test uses the app's real data and events; a test with a new \
                  --data-dir uses a copy of the data",
@@ -52,6 +53,7 @@ pub(super) fn prepare(
         }
         return Ok(None);
     }
+    protect_binds(app, data_dir, &args.allow).iter().for_each(|note| terminal.info(note));
     let needs_copy = !directories.is_empty();
     directories
         .extend(real_app.data_dirs.iter().filter(|dir| !dir.starts_with(&daemon_dir)).cloned());

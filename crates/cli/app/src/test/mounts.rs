@@ -31,7 +31,7 @@ pub(super) struct SandboxMounts {
 
 impl SandboxMounts {
     /// Moves this process, which must have one thread, into the sandbox.
-    pub(super) fn enter(mut self, data_dir: &DataDir) -> Result<()> {
+    pub(super) fn enter(mut self, app: &App, data_dir: &DataDir) -> Result<()> {
         for dir in self.copy.directories() {
             // A mount needs a target directory. Ignore errors: if this user cannot create it,
             // neither can the services.
@@ -42,7 +42,9 @@ impl SandboxMounts {
         fs::create_dir_all(&marker)
             .with_context(|| format!("cannot create {}", marker.display()))?;
         self.hidden_dirs.insert(marker);
-        Sandbox::enter(NetworkMode::Shared, &self.hidden_dirs)?.mount_copy(&self.copy)
+        let images = data_dir.path().join(synod_agent::SHARED_IMAGES_LINK).canonicalize().ok();
+        Sandbox::enter(app, NetworkMode::Shared, &self.hidden_dirs, images.as_deref())?
+            .mount_copy(&self.copy)
     }
 }
 

@@ -58,8 +58,11 @@ impl ProxyRoutes {
                 _ => CallerKind::Synod,
             };
             let edge = CallEdge { caller, from: from.clone(), to, target: key };
-            let address =
+            let mut address =
                 proxy.listen(edge).await.context("failed to open a port for the fault proxy")?;
+            if app.services.get(&from).is_some_and(Service::has_private_network) {
+                address.set_ip(synod_netns::HOST_ADDRESS.into());
+            }
             routes.insert((from, target), address);
         }
         Ok(Self(routes))
@@ -83,6 +86,18 @@ impl ProxyRoutes {
                 .iter()
                 .map(|(name, value)| (name.clone(), rewrite_template(value)))
                 .collect();
+            if let Some(container) = &mut service.container {
+                container
+                    .entrypoint
+                    .iter_mut()
+                    .flatten()
+                    .for_each(|text| *text = rewrite_template(text));
+                // This entry opens the host's loopback ports, where the proxy listens.
+                container.hosts.insert("rehearsal.internal".to_owned(), "host".to_owned());
+                if container.without_discovery_env {
+                    continue;
+                }
+            }
             for (name, value) in self.environment(app, &service.name) {
                 service.env.entry(name).or_insert_with(|| Template::literal(&value));
             }
@@ -149,8 +164,7 @@ fn call_edges(app: &App) -> BTreeSet<(String, CallTarget)> {
     let app_copy = delivery_targets(&mut app_copy).into_iter();
     edges.extend(app_copy.map(|(from, to)| (from, CallTarget::from_listener(to))));
     for service in app.services.values() {
-        let texts = service.run.iter().chain(service.env.values());
-        let targets = texts.flat_map(|text| &text.segments).filter_map(target_of);
+        let targets = service.segments().filter_map(target_of);
         let http_targets = targets.map(|(target, _)| target).filter(|target| is_http(app, target));
         edges.extend(http_targets.map(|target| (service.name.clone(), target)));
     }
