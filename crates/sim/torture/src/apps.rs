@@ -6,10 +6,12 @@
 //! invariants, the [rules]. Rounds mostly wait, so several run concurrently, each in its own
 //! process and sandbox.
 
+mod containers;
 mod driver;
 mod generator;
 mod history;
 mod intents;
+mod leaks;
 mod processes;
 pub(crate) mod program;
 mod project;
@@ -49,7 +51,16 @@ pub(crate) fn run(options: &TortureArgs, seed: u64) -> anyhow::Result<ExitCode> 
         Some(file) => replay(&synod, &dir, file)?,
         None => {
             let deadline = Instant::now() + Duration::from_secs_f64(options.minutes() * 60.0);
+            let doctor = Command::new(&synod)
+                .args(["doctor", "--containers"])
+                .env("SYNOD_DATA_DIR", &dir)
+                .output()?;
+            let can_run_containers = doctor.status.success();
+            if !can_run_containers {
+                println!("SKIPPING CONTAINERS: `synod doctor --containers` names what is missing");
+            }
             SeedSearch {
+                can_run_containers,
                 synod,
                 dir,
                 deadline,
@@ -97,6 +108,7 @@ struct SeedSearch {
     synod: PathBuf,
     dir: PathBuf,
     deadline: Instant,
+    can_run_containers: bool,
     next_seed: AtomicU64,
     seen_violations: Mutex<BTreeSet<RuleViolation>>,
 }
@@ -116,7 +128,7 @@ impl SeedSearch {
                     &self.seed_dir(seed),
                     &format!("short-{number}"),
                     &violation,
-                    &generator::steps(seed),
+                    &self.steps(seed),
                 )?;
             }
             workers.into_iter().try_for_each(|worker| worker.join().expect("worker panicked"))
@@ -125,6 +137,11 @@ impl SeedSearch {
         let rounds = self.next_seed.load(Ordering::Relaxed) - first_seed;
         println!("{rounds} rounds, {} distinct violations", violations.len());
         Ok(!violations.is_empty())
+    }
+
+    fn steps(&self, seed: u64) -> Vec<AppStep> {
+        let containers = (self.can_run_containers && seed % 2 == 1).then_some(AppStep::Containers);
+        containers.into_iter().chain(generator::steps(seed)).collect()
     }
 
     fn seed_dir(&self, seed: u64) -> PathBuf {
@@ -137,7 +154,7 @@ impl SeedSearch {
         while Instant::now() < self.deadline {
             let seed = self.next_seed.fetch_add(1, Ordering::Relaxed);
             let dir = self.seed_dir(seed);
-            let steps = generator::steps(seed);
+            let steps = self.steps(seed);
             let mut violations = self.run_round(&dir, "all", &steps)?;
             violations.retain(|violation| {
                 self.seen_violations.lock().expect("worker panicked").insert(violation.clone())

@@ -11,11 +11,11 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::history::{AppHistory, CommandRecord, Millis, NEVER, ProcessRecord, now};
-use super::processes;
 use super::program::{COMMAND_ENV, JOURNAL_ENV, JournalEntry, JournalEvent, SUBCOMMAND};
-use super::project::{self, PROGRAM};
+use super::project::{self, ManifestKind, PROGRAM};
 use super::rules::COMMAND_TIMEOUT_MS;
 use super::step::{AppComponent, AppStep, CliCommand, InterruptKind, ProjectId, VictimProcess};
+use super::{containers, processes};
 
 const DAEMON_PAUSE_MS: Millis = 3000;
 /// Long enough for a new daemon to start and time out on the shim.
@@ -30,7 +30,7 @@ pub(super) struct StepDriver {
     pub(super) history: AppHistory,
     synod: PathBuf,
     dir: PathBuf,
-    supports_data_key: bool,
+    manifest_kind: ManifestKind,
     journal: File,
     /// A journal line that is still being written.
     partial_line: String,
@@ -41,7 +41,7 @@ pub(super) struct StepDriver {
 }
 
 impl StepDriver {
-    pub(super) fn new(synod: &Path, dir: &Path) -> anyhow::Result<Self> {
+    pub(super) fn new(synod: &Path, dir: &Path, has_containers: bool) -> anyhow::Result<Self> {
         fs::create_dir_all(dir.join("bin"))?;
         std::os::unix::fs::symlink(std::env::current_exe()?, dir.join("bin").join(PROGRAM))?;
         let journal = File::create_new(dir.join("journal"))?;
@@ -51,15 +51,19 @@ impl StepDriver {
             history,
             synod,
             dir,
-            supports_data_key: true,
+            manifest_kind: ManifestKind::Processes,
             journal,
             partial_line,
             terminals,
             paused,
         };
         driver.write_project(ProjectId::Alpha)?;
-        driver.supports_data_key =
-            driver.synod_command(ProjectId::Alpha).arg("check").output()?.status.success();
+        if has_containers {
+            containers::write_image(&driver.dir)?;
+            driver.manifest_kind = ManifestKind::Containers;
+        } else if !driver.synod_command(ProjectId::Alpha).arg("check").output()?.status.success() {
+            driver.manifest_kind = ManifestKind::ProcessesWithoutData;
+        }
         ProjectId::ALL.into_iter().try_for_each(|project| driver.write_project(project))?;
         Ok(driver)
     }
@@ -101,6 +105,7 @@ impl StepDriver {
                 processes::kill_all();
                 self.history.steps.push((now(), step));
             }
+            AppStep::Containers => {}
             AppStep::Settle => self.settle()?,
             AppStep::Run(terminal, project, kind) => self.start_command(terminal, project, kind)?,
             AppStep::Wait(ms) => drop(self.wait(ms, |_| false)?),
@@ -240,7 +245,7 @@ impl StepDriver {
 
     fn write_project(&self, project: ProjectId) -> anyhow::Result<()> {
         let version = |component| self.history.version_at(project, component, NEVER);
-        project::save(&self.dir.join(project.to_string()), project, version, self.supports_data_key)
+        project::save(&self.dir.join(project.to_string()), project, version, self.manifest_kind)
     }
 
     fn output_path(&self, index: usize) -> PathBuf {

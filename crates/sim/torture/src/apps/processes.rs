@@ -27,12 +27,16 @@ pub(super) fn signal_group(pid: u32, signal: Signal) {
     let _ = Pid::from_raw(pid as i32).map(|pid| kill_process_group(pid, signal));
 }
 
-/// Kills all other processes; this one is PID 1. Suspends them first, so that none observes
+/// Returns all running processes but this one, which is PID 1.
+pub(super) fn others() -> Vec<u32> {
+    all_pids().into_iter().filter(|&pid| pid != 1 && is_running(pid)).collect()
+}
+
+/// Kills all other processes. Suspends them first, so that none observes
 /// another's exit.
 pub(super) fn kill_all() {
     loop {
-        let others: Vec<u32> =
-            all_pids().into_iter().filter(|&pid| pid != 1 && is_running(pid)).collect();
+        let others = others();
         if others.is_empty() {
             return;
         }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::containers::outer_pid;
 use super::history::{Millis, now};
 use super::project::{BUILD_OUTPUT_FILE, ComponentVersion, SOURCE_FILE};
 use super::step::{AppComponent, ProjectId};
@@ -94,7 +95,8 @@ async fn run_component(
     let data = (component == AppComponent::Db).then(open_data_lock_file).transpose()?;
     let mut is_second_owner = data.as_ref().is_some_and(|data| data.try_lock().is_err());
     if AppComponent::SERVICES.contains(&component) && !is_broken {
-        match TcpListener::bind(format!("127.0.0.1:{}", std::env::var("PORT")?)).await {
+        let host = if outer_pid().is_some() { "0.0.0.0" } else { "127.0.0.1" };
+        match TcpListener::bind(format!("{host}:{}", std::env::var("PORT")?)).await {
             Ok(listener) => {
                 drop(tokio::spawn(async move { while listener.accept().await.is_ok() {} }));
             }
@@ -152,8 +154,8 @@ fn open_data_lock_file() -> anyhow::Result<File> {
 }
 
 fn append_to_journal(event: JournalEvent) -> anyhow::Result<()> {
-    let line =
-        serde_json::to_string(&JournalEntry { at: now(), pid: std::process::id(), event })? + "\n";
+    let pid = outer_pid().unwrap_or_else(std::process::id);
+    let line = serde_json::to_string(&JournalEntry { at: now(), pid, event })? + "\n";
     let journal =
         std::env::var_os(JOURNAL_ENV).with_context(|| format!("{JOURNAL_ENV} is not set"))?;
     Ok(File::options().append(true).open(journal)?.write_all(line.as_bytes())?)

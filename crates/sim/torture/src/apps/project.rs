@@ -7,7 +7,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::program::SUBCOMMAND;
+use super::containers;
+use super::program::{JOURNAL_ENV, SUBCOMMAND};
 use super::step::{AppComponent, ProjectId};
 
 /// The test program's name on the `PATH`.
@@ -22,13 +23,20 @@ pub(super) struct ComponentVersion {
     pub(super) is_broken: bool,
 }
 
-/// Atomically writes the files that changed, as an editor would. `supports_data_key` is false when
-/// testing Synod's first release, which has no `data` manifest key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ManifestKind {
+    Containers,
+    Processes,
+    /// For Synod's first release, which has no `data` key.
+    ProcessesWithoutData,
+}
+
+/// Atomically writes the files that changed, as an editor would.
 pub(super) fn save(
     dir: &Path,
     project: ProjectId,
     version: impl Fn(AppComponent) -> ComponentVersion,
-    supports_data_key: bool,
+    kind: ManifestKind,
 ) -> anyhow::Result<()> {
     let command_for =
         |component: AppComponent| format!("{PROGRAM} {SUBCOMMAND} {project:?} {component:?}");
@@ -40,7 +48,18 @@ pub(super) fn save(
         AppComponent::Web,
     ]
     .map(command_for);
-    let data = if supports_data_key { "data = \"data\"" } else { "" };
+    let container_keys = |volumes| containers::manifest_keys(PROGRAM, JOURNAL_ENV, volumes);
+    let (data, container) = match kind {
+        ManifestKind::Containers => (container_keys("volumes.db = \"/data\""), container_keys("")),
+        ManifestKind::Processes => ("data = \"data\"".to_owned(), String::new()),
+        ManifestKind::ProcessesWithoutData => Default::default(),
+    };
+    let (web, port) = (format!("{web} {}", version(AppComponent::Web)), 4000 + project as u16);
+    let web = if kind == ManifestKind::Containers {
+        format!("run = \"{web}\"\nports.http = {{ port = 80, publish = {port} }}")
+    } else {
+        format!("run = [\"sh\", \"-c\", \"{web}; exit $?\"]\nports.http = {port}")
+    };
     let backoff = "restart.backoff = \"200ms..800ms\"";
     let manifest = format!(
         r#"app = "{project}"
@@ -60,18 +79,17 @@ ports.sql = {{ proto = "tcp" }}
 [service.migrate]
 kind = "task"
 run = "{migrate} {}"
+{container}
 {backoff}
 
 [service.web]
-run = ["sh", "-c", "{web} {}; exit $?"]
-ports.http = {}
+{web}
+{container}
 needs = ["migrate"]
 {backoff}
 "#,
         version(AppComponent::Db),
         version(AppComponent::Migrate),
-        version(AppComponent::Web),
-        4000 + project as u16,
     );
     fs::create_dir_all(dir)?;
     let files = [

@@ -3,9 +3,11 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Stdio;
 
 use super::driver::StepDriver;
 use super::history::{Millis, now};
+use super::leaks::LeakDetector;
 use super::rules::{self, RuleViolation, convergence};
 use super::step::{AppComponent, AppStep, CliCommand, InterruptKind, ProjectId, TERMINALS};
 
@@ -17,7 +19,8 @@ pub(super) fn run(
     dir: &Path,
     steps: &[AppStep],
 ) -> anyhow::Result<Vec<RuleViolation>> {
-    let mut driver = StepDriver::new(synod, dir)?;
+    let leaks = LeakDetector::start()?;
+    let mut driver = StepDriver::new(synod, dir, steps.contains(&AppStep::Containers))?;
     let mut violations = execute_and_check(&mut driver, steps)?;
     // Whatever happened before, both apps must start and stop once their broken components are
     // repaired.
@@ -35,6 +38,13 @@ pub(super) fn run(
                 [AppStep::Run(1, ProjectId::Alpha, kind), AppStep::Run(2, ProjectId::Beta, kind)];
             violations = execute_and_check(&mut driver, &[&setup_steps[..], &commands].concat())?;
         }
+    }
+    if violations.is_empty() {
+        // A daemon that was started explicitly keeps running without apps.
+        let mut stop = driver.synod_command(ProjectId::Alpha);
+        stop.args(["daemon", "stop"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        driver.wait(CONVERGE_TIMEOUT_MS, |_| leaks.check().is_empty())?;
+        violations = leaks.check();
     }
     fs::write(dir.join("timeline.txt"), driver.history.timeline())?;
     if !violations.is_empty() {

@@ -16,6 +16,8 @@ pub(super) enum AppStep {
     Await(ProjectId, AppComponent),
     /// Saves a version of the component that fails on start.
     Break(ProjectId, AppComponent),
+    /// Makes all components but `Api` containers, for the whole round.
+    Containers,
     /// Saves a working version of the component.
     Edit(ProjectId, AppComponent),
     /// Makes the component's running process exit with 1.
@@ -98,7 +100,7 @@ impl AppComponent {
 impl AppStep {
     /// Returns every possible step except `Wait`.
     fn all() -> Vec<Self> {
-        let mut all = vec![Self::Reboot, Self::Settle];
+        let mut all = vec![Self::Containers, Self::Reboot, Self::Settle];
         let mut victims = vec![VictimProcess::Daemon];
         let mut kinds = vec![
             CliCommand::DaemonRestart,
@@ -170,6 +172,7 @@ impl fmt::Display for AppStep {
             Self::Interrupt(terminal, InterruptKind::Term) => write!(f, "{terminal}: term"),
             Self::Kill(victim) => write!(f, "kill {victim}"),
             Self::Pause(victim) => write!(f, "pause {victim}"),
+            Self::Containers => f.write_str("containers"),
             Self::Reboot => f.write_str("reboot"),
             Self::Settle => f.write_str("settle"),
             Self::Run(terminal, project, kind) => write!(f, "{terminal}: {project}$ {kind}"),
