@@ -58,7 +58,7 @@ impl<'a> RepositoryClient<'a> {
             match ManifestDocument::parse(&bytes)? {
                 ManifestDocument::Image(manifest) => return Ok((manifest, bytes)),
                 ManifestDocument::Index(index) => {
-                    version = index.select(platform)?.digest.to_string()
+                    version = index.select(platform)?.digest.to_string();
                 }
             }
         }

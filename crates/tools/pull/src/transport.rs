@@ -90,7 +90,7 @@ pub(crate) async fn send(mut request: Request<Bytes>) -> Result<Response<Incomin
         Some(Some(value)) => drop(headers.insert(PROXY_AUTHORIZATION, value.parse()?)),
         Some(None) => {}
         None => {
-            *request.uri_mut() = url.path_and_query().cloned().map(Uri::from).unwrap_or_default()
+            *request.uri_mut() = url.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
     }
     let exchange = async {
