@@ -66,7 +66,7 @@ check "and keeps the instances" test -n "$before" -a "$(instances)" = "$before"
 check "the daemon is not restarted outside its unit" \
     as_shop 'synod daemon restart 2>&1 | grep "systemctl restart synod@shop"'
 check "instances start in the unit" as_shop 'synod restart'
-check "each in a control group of its own" inside sh -c "grep -h ^0:: /proc/*/cgroup | grep synod@shop.service/synod-"
+check "each in a control group of its own" inside sh -c "grep -h ^0:: /proc/*/cgroup | grep -E 'synod@shop.service/(daemon/)?synod-'"
 before=$(instances)
 check "the unit restarts with them in it" inside systemctl restart synod@shop
 check "a daemon that is killed" inside systemctl kill --kill-whom=main --signal=KILL synod@shop

@@ -17,8 +17,13 @@ pub(crate) fn create_cgroup(name: &str, resources: &Resources) -> (Option<Cgroup
 
 fn describe(UnenforcedLimit { limit, error }: &UnenforcedLimit) -> String {
     let remedy = match error {
-        LimitError::NoController(_) | LimitError::NotDelegated => {
-            "run the daemon under a systemd unit with `Delegate=yes`, or as root"
+        LimitError::NoController(_) => {
+            "run the daemon as a systemd unit, and add the controller to `Delegate=` of \
+             user@.service if it is a user unit"
+        }
+        LimitError::NotDelegated => {
+            "run `systemctl --user enable --now synod`, or give the daemon's unit `Delegate=yes` \
+             and `DelegateSubgroup=daemon`; then run `synod restart`"
         }
         LimitError::NotMounted => "mount cgroup2 at /sys/fs/cgroup",
         LimitError::Rejected { .. } => "correct `resources`",

@@ -32,7 +32,9 @@ pub fn restart_command(pid: u32) -> Option<String> {
 }
 
 fn restart_command_from_cgroups(cgroups: &str) -> Option<String> {
-    let path = cgroups.lines().find(|line| line.ends_with(".service"))?;
+    // The packaged units set `DelegateSubgroup=daemon`.
+    let mut paths = cgroups.lines().map(|line| line.trim_end_matches("/daemon"));
+    let path = paths.find(|line| line.ends_with(".service"))?;
     let (parent, unit) = path.rsplit_once('/')?;
     let user = if parent.contains("/user@") { " --user" } else { "" };
     Some(format!("systemctl{user} restart {unit}"))
@@ -61,7 +63,8 @@ mod tests {
 
     #[test]
     fn finds_unit_in_cgroup() {
-        let user = "0::/user.slice/user-1000.slice/user@1000.service/app.slice/synod.service\n";
+        let user =
+            "0::/user.slice/user-1000.slice/user@1000.service/app.slice/synod.service/daemon\n";
         let system =
             "4:memory:/\n1:name=systemd:/system.slice/system-synod.slice/synod@shop.service\n";
         assert_eq!(
