@@ -26,7 +26,7 @@ SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 SKIPPED = {"consistency", "develop", "env_file", "selinux"}
 # Only one of the programs prints these values.
 DEFAULTS = [("dockerfile", "Dockerfile"), ("mode", "ingress"), ("required", "true"),
-            ("create_host_path", "true"), ("networks", {"default": None})]
+            ("create_host_path", "true"), ("count", "all"), ("count", "-1"), ("networks", {"default": None})]
 
 
 def run(command, directory):
