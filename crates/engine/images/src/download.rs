@@ -8,6 +8,7 @@ use synod_oci::Digest;
 
 use crate::error::{Result, at, verify};
 use crate::stream;
+use crate::unpack::ensure_space;
 use crate::writer::ImageWriter;
 
 #[derive(Debug)]
@@ -68,6 +69,7 @@ impl Download {
 
 impl Write for Download {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        ensure_space(&self.store.root, bytes.len() as u64)?;
         let count = self.file.write(bytes)?;
         self.offset += count as u64;
         Ok(count)

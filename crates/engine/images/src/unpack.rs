@@ -21,9 +21,10 @@ use tar::{Archive, Entry, EntryType};
 use crate::error::at;
 use crate::stream::{BUFFER_BYTES, BYTES_MAX};
 
+const BLOCK_BYTES: u64 = 512;
 const ENTRIES_MAX: usize = 2_000_000;
 const PATH_DEPTH_MAX: usize = 256;
-/// The disk space that unpacking leaves free.
+/// The disk space that the store leaves free.
 const RESERVED_BYTES: u64 = 256 << 20;
 /// The disk space that an entry is assumed to take beside its content.
 const ENTRY_BYTES: u64 = 4096;
@@ -46,7 +47,8 @@ pub(crate) fn unpack(
 ) -> io::Result<()> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     let allowance = std::cell::Cell::new(HEADER_BYTES_MAX);
-    let mut archive = Archive::new(LimitedReader { input: &mut input, allowance: &allowance });
+    let reader = LimitedReader { input: &mut input, allowance: &allowance, position: 0 };
+    let mut archive = Archive::new(reader);
     let root = File::open(destination).map_err(at(destination))?.into();
     let mut tree = Tree { root, kind, directories: Vec::new(), buffer: vec![0; BUFFER_BYTES] };
     let mut total = 0_u64;
@@ -57,9 +59,10 @@ pub(crate) fn unpack(
         if total > BYTES_MAX || index == ENTRIES_MAX {
             return Err(io::Error::other("the archive exceeds 32 GiB or two million entries"));
         }
-        if !synod_sys::file::has_free_space(destination, size + RESERVED_BYTES) {
-            return Err(io::Error::other("the disk is almost full; try `synod image prune --all`"));
+        if entry.header().entry_type().is_pax_global_extensions() {
+            continue;
         }
+        ensure_space(destination, size)?;
         allowance.set(size);
         let path = entry.path()?.into_owned();
         tree.add(&path, &mut entry).map_err(at(&path))?;
@@ -74,15 +77,30 @@ pub(crate) fn unpack(
     io::copy(&mut input, &mut io::sink()).map(drop)
 }
 
+/// Fails if `size` more bytes would nearly fill the disk.
+pub(crate) fn ensure_space(directory: &Path, size: u64) -> io::Result<()> {
+    if synod_sys::file::has_free_space(directory, size + RESERVED_BYTES) {
+        return Ok(());
+    }
+    Err(io::Error::other("the disk is almost full; try `synod image prune --all`"))
+}
+
 /// Fails once the tar reader has consumed more than the caller allows.
 struct LimitedReader<'a> {
     input: &'a mut dyn Read,
     allowance: &'a std::cell::Cell<u64>,
+    position: u64,
 }
 
 impl Read for LimitedReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.input.read(buffer)?;
+        let mut count = self.input.read(buffer)?;
+        if count == 0 {
+            // `umoci insert` does not pad the last block. Digests reveal a real truncation.
+            let padding = self.position.next_multiple_of(BLOCK_BYTES) - self.position;
+            count = io::repeat(0).take(padding).read(buffer)?;
+        }
+        self.position += count as u64;
         let left = self.allowance.get().checked_sub(count as u64);
         self.allowance.set(left.ok_or_else(|| io::Error::other("a tar header exceeds 1 MiB"))?);
         Ok(count)
@@ -183,6 +201,7 @@ impl Tree {
                 fchmod(&directory, Mode::from_raw_mode(0o755))?;
                 Ok(directory)
             }
+            (Err(Errno::NOSYS), _) => Err(io::Error::other("unpacking needs Linux 5.6 or later")),
             (result, _) => Ok(result?),
         }
     }
@@ -266,7 +285,10 @@ fn set_attributes(file: &File, entry: &mut TarEntry) -> io::Result<()> {
         if name == b"security.capability"
             || name.starts_with(b"user.") && !name.starts_with(b"user.overlay.")
         {
-            fsetxattr(file, name, record.value_bytes(), XattrFlags::empty())?;
+            match fsetxattr(file, name, record.value_bytes(), XattrFlags::empty()) {
+                Err(Errno::NOTSUP) if name.starts_with(b"user.") => {}
+                result => result?,
+            }
         }
     }
     Ok(())
