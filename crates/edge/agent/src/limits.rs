@@ -12,10 +12,14 @@ pub(crate) fn create_cgroup(name: &str, resources: &Resources) -> (Option<Cgroup
     ];
     let limits: Vec<CgroupLimit> = limits.into_iter().flatten().collect();
     let (cgroup, unenforced) = Cgroup::create_limited(name, &limits);
-    (cgroup, unenforced.iter().map(describe).collect())
+    let by_cause = unenforced.chunk_by(|a, b| a.error.to_string() == b.error.to_string());
+    (cgroup, by_cause.map(describe).collect())
 }
 
-fn describe(UnenforcedLimit { limit, error }: &UnenforcedLimit) -> String {
+/// Describes one or more limits that have the same error.
+fn describe(limits: &[UnenforcedLimit]) -> String {
+    let names: Vec<_> = limits.iter().map(|it| it.limit.controller()).collect();
+    let error = &limits[0].error;
     let remedy = match error {
         LimitError::NoController(_) => {
             "run the daemon as a systemd unit, and add the controller to `Delegate=` of \
@@ -29,5 +33,5 @@ fn describe(UnenforcedLimit { limit, error }: &UnenforcedLimit) -> String {
         LimitError::Rejected { .. } => "correct `resources`",
         LimitError::V1NotWritable(_) => "run the daemon as root, or use cgroup v2",
     };
-    format!("the {} limit is not enforced ({error}); {remedy}", limit.controller())
+    format!("limits are not enforced for {} ({error}); {remedy}", names.join(", "))
 }
