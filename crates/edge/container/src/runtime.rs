@@ -51,7 +51,12 @@ impl Runtime {
         // runc has no option to leave cgroups alone, but in rootless mode it skips read-only ones.
         // The caller still writes to them, so a thread with its own mounts starts the runtime.
         let thread = thread::Builder::new().spawn(move || {
-            Namespaces::enter(NetworkMode::Shared)?;
+            let namespaces = Namespaces::enter(NetworkMode::Shared)?;
+            // crun rejects controllers in both cgroup versions, even when it manages no cgroup.
+            let unified = Path::new("/sys/fs/cgroup/unified");
+            if unified.is_dir() {
+                namespaces.hide(unified)?;
+            }
             mounts::make_read_only(Path::new("/sys"))?;
             command.spawn()
         })?;
