@@ -131,7 +131,8 @@ pub fn scan(app: &App, data_dir: &DataDir) -> BuildScan {
         scan.files.extend(inputs.files);
         scan.dirs.extend(inputs.dirs);
     }
-    images::scan(app, data_dir, &mut scan);
+    // While a build command fails, nothing can be packed, so its partial output is no change.
+    scan.is_stale |= images::scan(app, data_dir, &mut scan) && stale(app, data_dir).is_empty();
     scan
 }
 

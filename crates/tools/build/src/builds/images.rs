@@ -48,13 +48,18 @@ impl ImageResolver<'_> {
             return Ok(None);
         }
         let store = ImageStore::new(self.data_dir.images()).writer()?;
+        let sources = LocalSource::all(app, self.data_dir);
+        // Record every attempt now, or `--watch` would repeat those that an error prevents.
+        for source in sources.iter().filter(|source| source.has_changed()) {
+            source.write_record(&source.fingerprint(None), None)?;
+        }
         // Pull first, so that a wrong name fails before a long build.
         let mut built = built_images(app)?;
         let pulls = self.needed_pulls(app, &built, &store)?;
         if !pulls.is_empty() {
             interruptible(interrupts, pull_all(&store, &pulls, self.reporter)).await?;
         }
-        for source in LocalSource::all(app, self.data_dir) {
+        for source in sources {
             let digest = self.resolve_local(app, &source, &built, &store, interrupts).await?;
             if let Some(tag) = source.tag() {
                 store.set_tag(&tag.to_string(), &digest)?;
@@ -169,14 +174,16 @@ impl ImageResolver<'_> {
     }
 }
 
-/// Adds the files of Dockerfile builds, archives and artifacts to `scan`.
-pub(super) fn scan(app: &App, data_dir: &DataDir, scan: &mut BuildScan) {
+/// Adds the files of Dockerfile builds, archives and artifacts to `scan`. Returns whether any has
+/// changed since the last attempt.
+pub(super) fn scan(app: &App, data_dir: &DataDir, scan: &mut BuildScan) -> bool {
+    let mut has_changed = false;
     for source in LocalSource::all(app, data_dir) {
-        let files = source.scan();
-        scan.is_stale |= source.record().inputs.files != files.digest.to_string();
-        scan.files.extend(files.stamps);
-        scan.dirs.extend(files.dirs);
+        has_changed |= source.has_changed();
+        scan.files.extend(source.files.stamps);
+        scan.dirs.extend(source.files.dirs);
     }
+    has_changed
 }
 
 /// Returns the Dockerfile build of a service.

@@ -28,8 +28,8 @@ pub(super) struct LocalSource {
     pub(super) services: Vec<String>,
     /// Identifies the source within its app and data directory.
     pub(super) id: String,
+    pub(super) files: SourceFiles,
     records_dir: PathBuf,
-    data_dirs: BTreeSet<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -54,12 +54,12 @@ pub(super) struct SourceRecord {
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct InputFingerprint {
-    pub(super) files: String,
+    files: String,
     settings: Option<Digest>,
 }
 
 impl LocalSource {
-    /// Returns the sources of the services without a digest. A base image precedes its users.
+    /// Scans the sources of the services without a digest. A base image precedes its users.
     pub(super) fn all(app: &App, data_dir: &DataDir) -> Vec<Self> {
         let mut sources: Vec<Self> = Vec::new();
         for service in app.services.values().filter(|it| it.digests().next().is_none()) {
@@ -72,8 +72,15 @@ impl LocalSource {
                 same.services.extend(services);
                 continue;
             }
-            let (records_dir, data_dirs) = (data_dir.builds(), data_directories(app, data_dir));
-            sources.push(Self { kind, platform, services, id, records_dir, data_dirs });
+            let files = kind.scan(&data_directories(app, data_dir));
+            sources.push(Self {
+                kind,
+                platform,
+                services,
+                id,
+                files,
+                records_dir: data_dir.builds(),
+            });
         }
         for start in 0..sources.len() {
             let rest = &mut sources[start..];
@@ -139,29 +146,40 @@ impl LocalSource {
 
     pub(super) fn fingerprint(&self, build: Option<&ImageBuild<'_>>) -> InputFingerprint {
         InputFingerprint {
-            files: self.scan().digest.to_string(),
+            files: self.files.digest.to_string(),
             settings: build.map(ImageBuild::fingerprint),
         }
     }
 
-    pub(super) fn scan(&self) -> SourceFiles {
+    /// Returns whether the files differ from those of the last attempt.
+    pub(super) fn has_changed(&self) -> bool {
+        self.record().inputs.files != self.files.digest.to_string()
+    }
+}
+
+impl SourceKind {
+    fn scan(&self, data_dirs: &BTreeSet<PathBuf>) -> SourceFiles {
         let mut files = SourceFiles::default();
-        match &self.kind {
+        match self {
             SourceKind::Artifact(path) => {
                 // A build tool may delete and recreate the directory.
                 files.dirs.extend(path.parent().map(Path::to_owned));
                 files.add_tree(path, &DockerIgnore::default(), &|_| false);
             }
-            SourceKind::Dockerfile(build) => self.scan_context(build, &mut files),
+            SourceKind::Dockerfile(build) => Self::scan_context(build, data_dirs, &mut files),
             SourceKind::Saved { path, .. } if path.is_dir() => {
-                files.add_file(&path.join("index.json"))
+                files.add_file(&path.join("index.json"));
             }
             SourceKind::Saved { path, .. } => files.add_file(path),
         }
         files
     }
 
-    fn scan_context(&self, build: &DockerfileBuild, files: &mut SourceFiles) {
+    fn scan_context(
+        build: &DockerfileBuild,
+        data_dirs: &BTreeSet<PathBuf>,
+        files: &mut SourceFiles,
+    ) {
         let mut ignore_files = vec![build.context.join(".dockerignore")];
         if let Dockerfile::Path(path) = &build.dockerfile {
             files.add_file(path);
@@ -169,7 +187,7 @@ impl LocalSource {
         }
         let rules = ignore_files.iter().find_map(|path| fs::read_to_string(path).ok());
         // Even `git status` writes to `.git`.
-        let is_skipped = |path: &Path| path.ends_with(".git") || self.data_dirs.contains(path);
+        let is_skipped = |path: &Path| path.ends_with(".git") || data_dirs.contains(path);
         files.add_tree(
             &build.context,
             &DockerIgnore::parse(&rules.unwrap_or_default()),
