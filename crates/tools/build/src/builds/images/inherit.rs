@@ -82,7 +82,7 @@ mod tests {
     fn resolved(settings: &str) -> Service {
         let config = br#"{"rootfs":{},"config":{"StopSignal":"3","Volumes":{"/data/":{}},
             "Healthcheck":{"Test":["CMD","check"]}}}"#;
-        let manifest = format!("[service.db]\nimage = 'db'\n{settings}");
+        let manifest = format!("app = 'shop'\n[service.db]\nimage = 'db'\n{settings}");
         let app =
             synod_manifest::parse(&manifest, Path::new("/shop/app.toml"), &Default::default());
         let mut service = app.unwrap().services["db"].clone();
