@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the clients that the suites run into the given directory. Versions are pinned, so a changed
-# result points to Synod. Patroni, PostgreSQL, Redis, Chromium, Java and Maven are Debian packages: if
+# result points to Synod. Patroni, PostgreSQL, Redis, Chromium, Java, Maven and the container tools are Debian packages: if
 # they are missing, the script installs them system-wide, which requires root.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -100,6 +100,14 @@ else
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium fonts-inter; }
     hash mvn javac 2>/dev/null || { apt-get update -qq &&
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends default-jdk-headless maven; }
+    if ! hash buildah crun docker-registry iptables-restore newuidmap runc skopeo 2>/dev/null ||
+        ! dpkg -s busybox-static >/dev/null 2>&1; then
+        # The registry's package would start a server on all addresses.
+        [ ! -d /run/systemd/system ] || hash docker-registry 2>/dev/null || systemctl mask docker-registry
+        apt-get update -qq
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
+            buildah busybox-static crun docker-registry iptables procps runc skopeo uidmap
+    fi
     fetch debian-etcdctl debian_etcdctl
     fetch debian-prometheus debian_prometheus
     fetch debian-nginx debian_nginx

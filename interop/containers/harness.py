@@ -23,6 +23,7 @@ SETUP = f"""
 ip link set lo up
 echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
 mount -t tmpfs -o mode=755 tmpfs /run
+mount -t tmpfs -o mode=755 tmpfs /var/lib
 cp -a /etc /run/etc
 mount --bind /run/etc /etc
 install -m 666 /dev/null /etc/resolv.conf
@@ -76,7 +77,7 @@ class ContainerCase(unittest.TestCase):
         return value
 
     def image(self, files=None, **config):
-        """Returns `oci:DIR` for busybox with `files` (path to text) and `config` (such as Cmd)."""
+        """Returns `oci:DIR` for busybox with `files` (path to text or bytes) and `config` (such as Cmd)."""
         layout = pathlib.Path(tempfile.mkdtemp())
         (layout / "blobs/sha256").mkdir(parents=True)
 
@@ -88,7 +89,7 @@ class ContainerCase(unittest.TestCase):
 
         layer = blob("layer.v1.tar", busybox_layer(files or {}))
         config = blob("config.v1+json", {
-            "os": "linux", "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+            "os": "linux", "history": [{}], "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
             "config": {"Env": ["PATH=/bin"], **config}, "rootfs": {"type": "layers", "diff_ids": [layer["digest"]]}})
         manifest = blob("manifest.v1+json", {"schemaVersion": 2, "config": config, "layers": [layer]})
         (layout / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [manifest]}))
@@ -110,7 +111,7 @@ def busybox_layer(files):
             if name != "busybox":
                 add(f"bin/{name}", type=tarfile.SYMTYPE, linkname="busybox")
         for name, text in files.items():
-            add(name, text.encode())
+            add(name, text if isinstance(text, bytes) else text.encode())
     return packed.getvalue()
 
 
@@ -121,7 +122,9 @@ def run_as(user_id, arguments):
         tests = shutil.copytree(pathlib.Path(__file__).parent, f"{base}/tests")
         os.mkdir(home := f"{base}/home")
         os.chown(home, user_id, user_id)
-        env = {"HOME": home, "TMPDIR": home, "PATH": f"/usr/sbin:/usr/bin:{os.environ['PATH']}",
+        if nginx := shutil.which("nginx"):
+            shutil.copy(nginx, base)
+        env = {"HOME": home, "TMPDIR": home, "PATH": f"{base}:/usr/sbin:/usr/bin:{os.environ['PATH']}",
                "SYNOD_BINARY": shutil.copy(os.environ["SYNOD_BINARY"], f"{base}/synod"), "SYNOD_TEST_NAMESPACES": "1"}
         print(f"as user {user_id}", flush=True)
         return subprocess.call(["unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", SETUP, "sh",
