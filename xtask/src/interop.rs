@@ -37,6 +37,15 @@ pub(crate) fn bench_console(root: &Path, screenshots: Option<&Path>) -> anyhow::
     Ok(status.context("failed to start python3")?.success())
 }
 
+pub(crate) fn bench_containers(root: &Path) -> anyhow::Result<bool> {
+    let status = Command::new("python3")
+        .arg(root.join("interop/containers/harness.py"))
+        .args(["--only", "root", "bench"])
+        .env("SYNOD_BINARY", build::synod(root, "release")?)
+        .status();
+    Ok(status.context("failed to start python3")?.success())
+}
+
 /// Runs `suites`, or all suites if it is empty.
 pub(crate) fn run(root: &Path, synod: &Path, suites: &[String]) -> anyhow::Result<CheckOutcome> {
     let has_shop = suites.is_empty() || suites.iter().any(|suite| suite == "console");

@@ -63,6 +63,8 @@ enum Command {
         #[arg(long, value_name = "FOLDER")]
         screenshots: Option<PathBuf>,
     },
+    /// Benchmarks containers beside dockerd and podman. Requires root.
+    BenchContainers,
     /// Measures the time from `config set` to the last of many waiting readers, beside an etcd watch.
     BenchConfig(bench_config::BenchConfigOptions),
     /// Measures the daemon's start-up, sagas or telemetry.
@@ -145,6 +147,9 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::BenchConsole { screenshots } => {
             Ok(ExitCode::from(u8::from(!interop::bench_console(&root, screenshots.as_deref())?)))
+        }
+        Command::BenchContainers => {
+            Ok(ExitCode::from(u8::from(!interop::bench_containers(&root)?)))
         }
         Command::BenchConfig(options) => {
             bench_config::run(&root, options).map(|()| ExitCode::SUCCESS)
