@@ -7,12 +7,17 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use synod_spec::{Port, Template, TemplateSegment};
+use synod_spec::{Port, Service, Template, TemplateSegment};
 use thiserror::Error;
 
 /// An error that prevents an instance from starting.
 #[derive(Debug, Error)]
 pub(crate) enum InstanceStartError {
+    #[error(
+        "user {0} cannot enter Synod's directory, which holds its artifact; set isolate = \
+         \"sandbox\", or remove `user`"
+    )]
+    ArtifactAccessDenied(String),
     #[error("user {name} cannot enter {closed}, which is needed to reach {to}; move it to a \
          directory that {name} can enter, or run `chmod o+x {closed}`", closed = .closed.display(), to = .to.display())]
     DirectoryAccessDenied { name: String, closed: PathBuf, to: PathBuf },
@@ -95,6 +100,23 @@ pub(crate) enum InstanceStartError {
 }
 
 impl InstanceStartError {
+    /// Names the artifact's source instead of its stored copy, which must not be edited.
+    pub(crate) fn in_artifact_source(self, service: &Service) -> Self {
+        let Some(artifact) = &service.artifact else { return self };
+        let source =
+            |file: PathBuf| artifact.path.join(file.strip_prefix(&service.dir).unwrap_or(&file));
+        match self {
+            Self::DirectoryAccessDenied { name, to, .. } if to == service.dir => {
+                Self::ArtifactAccessDenied(name)
+            }
+            Self::NotExecutable(file) => Self::NotExecutable(source(file)),
+            Self::ProgramMissing { program, .. } => {
+                Self::ProgramMissing { program: source(program), dir: artifact.path.clone() }
+            }
+            other => other,
+        }
+    }
+
     /// Hides the program's name if it comes from a variable of the caller. Reasons are written to
     /// the store, and such values must not be.
     pub(crate) fn redact(self, run: &[Template]) -> Self {

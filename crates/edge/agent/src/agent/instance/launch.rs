@@ -140,7 +140,8 @@ impl InstanceTask {
         let program = match image {
             // Only the runtime can search the image.
             Some(_) => PathBuf::new(),
-            None => resolve_program(service, command, environment, run_as.as_ref())?,
+            None => resolve_program(service, command, environment, run_as.as_ref())
+                .map_err(|error| error.in_artifact_source(service))?,
         };
         let (data_dir, app) = (&self.context.data_dir, &assignment.app.app);
         let builder =
@@ -335,7 +336,8 @@ fn resolve_program(
     });
     let redact = |error: InstanceStartError| error.redact(&service.run);
     let program = find_program(program, &service.dir, path.as_deref()).map_err(redact)?;
-    if let Some(run_as) = run_as {
+    // A sandbox mounts `dir` below other parents.
+    if let Some(run_as) = run_as.filter(|_| service.container.is_none()) {
         run_as.check_access(&service.dir)?;
         run_as.check_access(program.parent().unwrap_or(&program)).map_err(redact)?;
     }
