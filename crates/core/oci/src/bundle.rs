@@ -57,7 +57,7 @@ pub enum BundleNetwork {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BundleMount {
-    destination: String,
+    pub destination: String,
     r#type: &'static str,
     source: String,
     options: Vec<String>,

@@ -118,6 +118,8 @@ fn prepare_root(
             })
         }
         ContainerRoot::Sandbox { hidden } => {
+            let mounts = hiding_mounts(hidden);
+            check_sandbox_targets(&spec.mounts, &mounts)?;
             rootfs::mount_host(instance)?;
             let mut user = ImageUser { home: "/".to_owned(), ..ImageUser::default() };
             if let Some(ids) = &process.credentials {
@@ -130,7 +132,9 @@ fn prepare_root(
                 user,
                 umask: process.umask.unwrap_or(0o022),
                 no_new_privileges: true,
-                mounts: hiding_mounts(hidden),
+                // Otherwise crun makes the topmost mount writable again.
+                read_only: true,
+                mounts,
                 ..Bundle::default()
             })
         }
@@ -161,6 +165,18 @@ fn hiding_mounts(hidden: &[PathBuf]) -> Vec<BundleMount> {
         Some(BundleMount::new("tmpfs", path, &format!("nosuid,nodev,mode={mode}")))
     });
     mounts.collect()
+}
+
+/// Rejects a mount whose target the runtime would have to create on the host's root.
+fn check_sandbox_targets(mounts: &[ContainerMount], hiding: &[BundleMount]) -> io::Result<()> {
+    let targets = || mounts.iter().map(|mount| mount.target.as_path());
+    let parents = || targets().chain(hiding.iter().map(|mount| Path::new(&mount.destination)));
+    let is_nested = |target: &Path| parents().any(|it| it != target && target.starts_with(it));
+    targets().find(|target| !target.exists() && !is_nested(target)).map_or(Ok(()), |target| {
+        Err(io::Error::other(format!(
+            "cannot mount on {target:?}, which the host lacks; create it, or use a path below /run"
+        )))
+    })
 }
 
 fn bundle_mount(mount: &ContainerMount) -> io::Result<BundleMount> {

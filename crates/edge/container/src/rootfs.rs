@@ -67,7 +67,9 @@ pub(crate) fn mount_host(instance: &Path) -> io::Result<()> {
     mount::mount_bind_recursive("/", &target).map_err(cannot("mount the host's root"))?;
     // A file system that the host mounts later would be writable.
     mount::mount_change(&target, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-    mounts::make_read_only(&target)
+    mounts::make_read_only(&target)?;
+    // The kernel refuses to mount the host network's sysfs directly on top of itself.
+    mounts::mount_tmpfs(&target.join("sys"))
 }
 
 fn create_mount_point(instance: &Path) -> io::Result<PathBuf> {
