@@ -2,13 +2,15 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::{fs, io};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use rustix::fs::{Mode, fchmod};
 use rustix::mount::{UnmountFlags, unmount};
 use synod_netns::Network;
 use synod_oci::bundle::BundleNetwork;
 use synod_sys::namespace::{Namespaces, NetworkMode};
+use synod_sys::process::descendants;
 use synod_sys::reap::ChildExit;
 use synod_sys::spawn::{self, ChildStdio, SpawnOptions};
 use synod_sys::{user, user_namespace};
@@ -20,6 +22,7 @@ use crate::{BUNDLE_DIRECTORY, LAYER_DIRECTORY, bundle, cannot, mounts};
 
 /// Programs that are init systems themselves, such as s6-overlay, and must be process 1.
 const INIT_SYSTEMS: [&str; 3] = ["/init", "/sbin/init", "/usr/sbin/init"];
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A started container. Drop it after it has exited, to remove its network and writable layer.
 #[derive(Debug)]
@@ -74,6 +77,7 @@ impl Container {
         fs::write(runtime.bundle.join(RUNTIME_FILE), serde_json::to_vec(&runtime)?)?;
         let (pid, init) =
             without_pids_limit(&runtime.cgroups, || run(&runtime, &process, streams))?;
+        wait_until_adopted(pid);
         init.start(&program)?;
         let is_supervised_sandbox = has_init && matches!(spec.root, ContainerRoot::Sandbox { .. });
         Ok(Self { pid, init, is_supervised_sandbox, _network: network, _files: files })
@@ -133,6 +137,17 @@ fn run(
     let status = call.child.wait()?;
     let pid = status.success().then(|| init.accept()).flatten();
     Ok((pid.ok_or_else(|| call.error(status))?, init))
+}
+
+/// Waits until this process is the parent of `pid`. crun detaches through a second process, whose
+/// exit would trigger the parent-death signal.
+fn wait_until_adopted(pid: u32) {
+    let (own, deadline) = (std::process::id(), Instant::now() + ADOPTION_TIMEOUT);
+    let is_grandchild =
+        || descendants(own).iter().any(|it| it.process.pid == pid && it.parent != own);
+    while is_grandchild() && Instant::now() < deadline {
+        thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// Lifts the limit on processes during `action`, because runc needs a dozen threads.
