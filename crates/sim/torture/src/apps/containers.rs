@@ -34,7 +34,7 @@ resources = {{ memory = "256MiB", pids = 64 }}
 env.{journal_env} = "/journal"
 volumes."../journal" = "/journal"
 volumes."../bin/{program}" = "/bin/{program}:ro"
-volumes."/proc" = "{OUTER_PROC}"
+volumes."/proc" = "{OUTER_PROC}:ro"
 volumes."/lib" = "/lib:ro"
 {lib64}
 {volumes}"#

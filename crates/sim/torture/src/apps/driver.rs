@@ -202,7 +202,10 @@ impl StepDriver {
             CliCommand::Restart(component) => format!("restart {project}/{component}"),
             CliCommand::Stop(component) => format!("stop {project}/{component}"),
             CliCommand::Test => {
-                format!("test --wait {wait} -- {PROGRAM} {SUBCOMMAND} {project:?} Check v0")
+                // A test mounts the host's files read-only.
+                let has_mounts = self.manifest_kind == ManifestKind::Containers;
+                let allow = if has_mounts { " --allow ../journal" } else { "" };
+                format!("test{allow} --wait {wait} -- {PROGRAM} {SUBCOMMAND} {project:?} Check v0")
             }
             CliCommand::UpDetached => format!("up -d --wait {wait}"),
             kind => kind.to_string(),
