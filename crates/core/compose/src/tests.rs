@@ -108,6 +108,13 @@ configs: {ini: {content: a=1}}
 }
 
 #[test]
+fn tags_builds_that_other_services_use() {
+    let compose = "services: {a: {build: a}, b: {build: b}, c: {build: c}, d: {image: shop-b}}";
+    let lines = "build.tag = \"shop_a\"\nbuild.tag = \"shop-b\"";
+    assert!(!check(compose, &[("c/Dockerfile", "FROM shop_a")], lines).text.contains("shop-c"));
+}
+
+#[test]
 fn merges_includes_bases_and_overrides() {
     let compose = "
 include: [db/compose.yaml]

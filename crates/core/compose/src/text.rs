@@ -49,7 +49,9 @@ impl ComposeText {
         text
     }
 
-    pub(crate) fn interpolate(text: &str, lookup: Lookup) -> Result<Self, &'static str> {
+    /// # Errors
+    /// Fails if a `${...}` is invalid, or the result is too long.
+    pub fn interpolate(text: &str, lookup: Lookup) -> Result<Self, &'static str> {
         let (mut result, mut rest) = (Self::default(), text);
         while let Some((before, after)) = rest.split_once('$') {
             result.push_literal(before);

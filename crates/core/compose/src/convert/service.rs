@@ -159,8 +159,25 @@ impl<'a> ServiceWriter<'a> {
             self.set("build.dockerfile", literal(&file));
         }
         self.copy_text("build.target", "build.target");
-        self.set("build.tag", tag.map(literal));
+        self.set("build.tag", tag.map(literal).or_else(|| self.default_tag()));
         self.write_variables("build.args", "build.args");
+    }
+
+    /// Returns Compose's name for a built image, if another service mentions it. An unused tag
+    /// would keep services from sharing one build.
+    fn default_tag(&self) -> Option<String> {
+        let mut texts = Vec::new();
+        for (_, node) in self.project.services().iter().filter(|(name, _)| name != self.name) {
+            let args = node.get_entries("build.args").iter().map(|(_, value)| value.text());
+            let settings = ["image", "build.dockerfile_inline"].map(|key| node.get_text(key));
+            texts.extend(args.chain(settings).flatten().map(str::to_owned));
+            let name = node.get_text("build.dockerfile").unwrap_or("Dockerfile");
+            let file = node.get_text("build.context").map(|context| path::join(context, name));
+            texts.extend(file.and_then(|file| self.project.host.files.text(&file)));
+        }
+        let tags =
+            ['-', '_'].map(|it| format!("{}{it}{}", self.project.name, self.name).to_lowercase());
+        tags.iter().find(|tag| texts.iter().any(|text| text.contains(*tag))).map(|tag| literal(tag))
     }
 
     fn write_settings(&mut self) {

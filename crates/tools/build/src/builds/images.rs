@@ -48,7 +48,7 @@ impl ImageResolver<'_> {
             return Ok(None);
         }
         let store = ImageStore::new(self.data_dir.images()).writer()?;
-        let sources = LocalSource::all(app, self.data_dir);
+        let sources = LocalSource::in_build_order(app, self.data_dir, self.variable);
         // Record every attempt now, or `--watch` would repeat those that an error prevents.
         for source in sources.iter().filter(|source| source.has_changed()) {
             source.write_record(&source.fingerprint(None), None)?;
@@ -77,7 +77,7 @@ impl ImageResolver<'_> {
         let pulls = self.needed_pulls(app, &built, &store)?;
         let mut steps: Vec<_> =
             pulls.iter().map(|it| format!("pull {} first", it.reference)).collect();
-        for source in LocalSource::all(app, self.data_dir) {
+        for source in LocalSource::in_build_order(app, self.data_dir, self.variable) {
             let inputs = source.fingerprint(self.image_build(app, &source, &built)?.as_ref());
             if self.reusable(&source, &inputs, &store).is_none() {
                 let (action, names) = (source.action(), source.services.join(", "));

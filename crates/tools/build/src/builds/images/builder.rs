@@ -1,11 +1,13 @@
 //! Builds a Dockerfile with docker, podman or buildah, and exports the image as an archive.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail};
+use synod_compose::ComposeText;
 use synod_oci::{Digest, ImageReference};
 use synod_operation::{Interrupts, Reporter};
 use synod_spec::{App, Dockerfile, DockerfileBuild, Template, TemplateSegment};
@@ -56,11 +58,9 @@ impl<'a> ImageBuild<'a> {
         for (name, value) in &spec.args {
             options.push(format!("--build-arg={name}={}", expand(value, variable)?));
         }
-        // A service's `build` command may yet generate the Dockerfile.
-        let (text, own_tag) = (read_dockerfile(spec).unwrap_or_default(), source.tag());
-        let bases = built
-            .iter()
-            .filter(|(tag, _)| Some(*tag) != own_tag.as_ref() && uses_image(&text, tag));
+        let (used, own_tag) = (used_images(spec, variable), source.tag());
+        let bases =
+            built.iter().filter(|(tag, _)| Some(*tag) != own_tag.as_ref() && used.contains(tag));
         Ok(Self { source, spec, options, bases: bases.map(|(_, digest)| digest.clone()).collect() })
     }
 
@@ -120,7 +120,7 @@ impl<'a> ImageBuild<'a> {
     }
 }
 
-pub(super) fn read_dockerfile(build: &DockerfileBuild) -> Result<String> {
+fn read_dockerfile(build: &DockerfileBuild) -> Result<String> {
     match &build.dockerfile {
         Dockerfile::Inline(text) => Ok(text.clone()),
         Dockerfile::Path(path) => {
@@ -131,17 +131,37 @@ pub(super) fn read_dockerfile(build: &DockerfileBuild) -> Result<String> {
     }
 }
 
-/// Returns whether a `FROM` or `--from` of the Dockerfile names `image`.
-pub(super) fn uses_image(dockerfile: &str, image: &ImageReference) -> bool {
-    let names = dockerfile.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        if words.next()?.eq_ignore_ascii_case("from") {
-            words.find(|word| !word.starts_with("--"))
-        } else {
-            words.find_map(|word| word.strip_prefix("--from="))
+/// Returns the images that the Dockerfile names in `FROM`, `--from` and `--mount`.
+pub(super) fn used_images(
+    build: &DockerfileBuild,
+    variable: &dyn Fn(&str) -> Result<Option<String>>,
+) -> Vec<ImageReference> {
+    // A service's `build` command may yet generate the Dockerfile.
+    let text = read_dockerfile(build).unwrap_or_default().replace(['"', '\'', '\r'], "");
+    let (mut defaults, mut images) = (BTreeMap::<String, String>::new(), Vec::new());
+    let lines = Vec::from_iter(text.lines().filter(|line| !line.trim_start().starts_with('#')));
+    for line in lines.join("\n").replace("\\\n", "").lines() {
+        let argument = |name: &str| match build.args.get(name) {
+            Some(value) => expand(value, variable).ok(),
+            None => defaults.get(name).cloned(),
+        };
+        let expanded = ComposeText::interpolate(line, &argument);
+        let mut words = expanded.as_ref().map_or(line, ComposeText::as_str).split_whitespace();
+        match words.next().unwrap_or_default().to_ascii_uppercase().as_str() {
+            "ARG" => {
+                for (name, value) in words.filter_map(|word| word.split_once('=')) {
+                    defaults.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+                }
+            }
+            "FROM" => images.extend(words.find(|it| !it.starts_with("--")).map(str::parse)),
+            _ => {
+                let options = words.take_while(|it| it.starts_with("--"));
+                let names = options.filter_map(|it| it.split_once("from=")?.1.split(',').next());
+                images.extend(names.map(str::parse));
+            }
         }
-    });
-    names.flat_map(str::parse::<ImageReference>).any(|name| name == *image)
+    }
+    images.into_iter().flatten().collect()
 }
 
 fn expand(text: &Template, variable: &dyn Fn(&str) -> Result<Option<String>>) -> Result<String> {
@@ -243,5 +263,30 @@ impl ImageBuilder {
             BuilderKind::Podman => command.args(["save", "--quiet", "--output=image.tar", tag]),
         };
         command
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::builds::images::dockerfile_build;
+
+    #[test]
+    fn finds_images_behind_arguments_and_options() {
+        for text in [
+            "from --platform=$BUILDPLATFORM \\\n  base:2 AS first",
+            "ARG TAG=1\nFROM base:${TAG:?}",
+            "ARG NAME=\"base\" TAG\nARG IMAGE=$NAME:$TAG\nFROM $IMAGE",
+            "COPY --link --from=base:2 a b",
+            "RUN --mount=type=bind,from=base:2,target=/a mail --from=me ${A%b}",
+        ] {
+            let manifest =
+                "app = 'a'\nservice.a.build = { inline = 'FROM a', args.TAG = '${env.V}' }";
+            let app = synod_manifest::parse(manifest, Path::new("/app.toml"), &Default::default());
+            let mut build = dockerfile_build(&app.unwrap().services["a"]).unwrap().clone();
+            build.dockerfile = Dockerfile::Inline(text.to_owned());
+            let images = used_images(&build, &|_| Ok(Some("2".to_owned())));
+            assert_eq!(images, ["base:2".parse().unwrap()], "{text}");
+        }
     }
 }

@@ -14,9 +14,9 @@ use synod_datadir::DataDir;
 use synod_oci::{Digest, ImageReference};
 use synod_spec::{App, Dockerfile, DockerfileBuild, ImageSource, Service};
 
-use super::BuiltImages;
-use super::builder::{ImageBuild, read_dockerfile, uses_image};
+use super::builder::{ImageBuild, used_images};
 use super::dockerignore::DockerIgnore;
+use super::{BuiltImages, VariableLookup};
 use crate::builds::inputs::{FileStamp, FileStamps};
 use crate::sources::data_directories;
 use crate::sources::tree::redirected_outputs;
@@ -59,7 +59,7 @@ pub(super) struct InputFingerprint {
 }
 
 impl LocalSource {
-    /// Scans the sources of the services without a digest. A base image precedes its users.
+    /// Scans the sources of the services without a digest.
     pub(super) fn all(app: &App, data_dir: &DataDir) -> Vec<Self> {
         let mut sources: Vec<Self> = Vec::new();
         for service in app.services.values().filter(|it| it.digests().next().is_none()) {
@@ -82,19 +82,27 @@ impl LocalSource {
                 records_dir: data_dir.builds(),
             });
         }
-        for start in 0..sources.len() {
-            let rest = &mut sources[start..];
-            let next = rest.iter().position(|it| !rest.iter().any(|base| it.is_built_from(base)));
-            rest[..=next.unwrap_or(0)].rotate_right(1);
-        }
         sources
     }
 
-    fn is_built_from(&self, base: &Self) -> bool {
-        let (SourceKind::Dockerfile(build), Some(tag)) = (&self.kind, base.tag()) else {
-            return false;
-        };
-        self.id != base.id && read_dockerfile(build).is_ok_and(|text| uses_image(&text, &tag))
+    /// Like [`Self::all`], but a base image precedes its users.
+    pub(super) fn in_build_order(
+        app: &App,
+        data_dir: &DataDir,
+        variable: VariableLookup,
+    ) -> Vec<Self> {
+        let mut sources = Self::all(app, data_dir);
+        for start in 0..sources.len() {
+            let rest = &mut sources[start..];
+            let next = rest.iter().position(|source| {
+                let SourceKind::Dockerfile(build) = &source.kind else { return true };
+                let used = used_images(build, &|name| variable(app, name));
+                let others = rest.iter().filter(|other| other.id != source.id);
+                !others.filter_map(Self::tag).any(|tag| used.contains(&tag))
+            });
+            rest[..=next.unwrap_or(0)].rotate_right(1);
+        }
+        sources
     }
 
     pub(super) fn tag(&self) -> Option<ImageReference> {
