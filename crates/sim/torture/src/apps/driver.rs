@@ -204,7 +204,7 @@ impl StepDriver {
             CliCommand::Test => {
                 // A test mounts the host's files read-only.
                 let has_mounts = self.manifest_kind == ManifestKind::Containers;
-                let allow = if has_mounts { " --allow ../journal" } else { "" };
+                let allow = if has_mounts { " --allow journal" } else { "" };
                 format!("test{allow} --wait {wait} -- {PROGRAM} {SUBCOMMAND} {project:?} Check v0")
             }
             CliCommand::UpDetached => format!("up -d --wait {wait}"),
