@@ -135,9 +135,11 @@ class Runc(ContainerCase):
 
         pid, terminal = pty.fork()
         if pid == 0:
-            os.execve(command[0], [*command, "tty; read code; exit $code"], self.variables)
+            resized = "timeout 30 sh -c 'until stty size 2>&1 | grep -q 111; do sleep 0.05; done'"
+            os.execve(command[0], [*command, f"tty; read code; {resized} && exit $code"], self.variables)
         with open(terminal, "r+b", buffering=0) as stream:
             self.assertIn(b"/dev/pts/0", stream.readline())
+            subprocess.run(["stty", "rows", "33", "cols", "111"], stdin=stream, check=True)
             stream.write(b"5\n")
             self.assertEqual(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), 5)
 
@@ -145,7 +147,7 @@ class Runc(ContainerCase):
         self.put("worker", "trap 'sleep 0.1; touch out/stopped; exit' TERM\n"
                            "sleep 1000 & touch /dev/shm/ready; wait")
         self.up("[service.worker]", 'run = ["sh", "-c", "sh worker; true"]', 'isolate = "sandbox"', READY)
-        self.assertEqual(self.sh("worker", "touch /tmp/own; find ../data /run -type f ! -name '*resolv.conf'"), "")
+        self.assertEqual(self.sh("worker", "touch /tmp/own ~/own; find ../data /run -type f ! -name '*resolv.conf'"), "")
         for path in ["/", "/etc"]:
             self.assertRegex(self.sh("worker", f"findmnt -no VFS-OPTIONS -T {path} | tail -1"), "^ro,")
         self.cli("down")

@@ -121,7 +121,7 @@ fn prepare_root(
             let mounts = hiding_mounts(hidden);
             check_sandbox_targets(&spec.mounts, &mounts)?;
             rootfs::mount_host(instance)?;
-            let mut user = ImageUser { home: "/".to_owned(), ..ImageUser::default() };
+            let mut user = ImageUser { home: "/tmp".to_owned(), ..ImageUser::default() };
             if let Some(ids) = &process.credentials {
                 (user.uid, user.gid, user.groups) = (ids.user, ids.group, ids.groups.clone());
             }

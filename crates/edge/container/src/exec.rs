@@ -7,8 +7,11 @@ use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
+use std::time::Duration;
 use std::{env, thread};
 
+use rustix::fs::{Mode, OFlags};
+use rustix::termios::{tcgetwinsize, tcsetwinsize};
 use rustix::thread::move_into_link_name_space;
 use serde_json::Value;
 use synod_sys::cgroup::Cgroup;
@@ -73,6 +76,9 @@ fn run(runtime: &Runtime, args: &[String]) -> io::Result<ExitCode> {
             // An ordinary user may not move a process out of a login session's cgroup.
             let _ = Cgroup::from_path(cgroup.clone()).add(pid);
         }
+        if has_terminal && runtime.program.ends_with("crun") {
+            let _ = follow_terminal_size(pid);
+        }
         init.start(&args[0])
     });
     relay_streams(&mut call.child)?;
@@ -80,6 +86,19 @@ fn run(runtime: &Runtime, args: &[String]) -> io::Result<ExitCode> {
     started.ok_or_else(|| call.error(status))??;
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(ExitCode::from(code.unwrap_or(1) as u8))
+}
+
+/// Keeps the terminal of `init` at the size of ours. crun 1.8 sets the size only once.
+fn follow_terminal_size(init: u32) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let terminal = rustix::fs::open(format!("/proc/{init}/fd/0"), flags, Mode::empty())?;
+    thread::Builder::new().spawn(move || {
+        // The kernel signals the program only if the size differs.
+        while tcgetwinsize(io::stdin()).and_then(|size| tcsetwinsize(&terminal, size)).is_ok() {
+            thread::sleep(Duration::from_millis(200));
+        }
+    })?;
+    Ok(())
 }
 
 /// Returns the container's process settings with another command.
