@@ -40,9 +40,10 @@ class ComposeTest(ContainerCase):
         self.put("other.toml", "app = 'other'\nservice.client.run = 'cat'\n")
         self.addCleanup(self.cli, "down", "--all")
         self.cli("up", "--detach", "other.toml")
-        self.cli("up", "--detach", "--wait", "60s", "--profile", "tools", "compose.yaml")
+        output = self.cli("up", "--detach", "--wait", "60s", "--profile", "tools", "compose.yaml")
+        self.assertIn("127.0.0.1:9229", output)
 
-        self.assertEqual(self.cli("exec", "client", "--", "wget", "-qO-", "my_site"), "hello $2y 81 hunter!\n")
+        self.assertEqual(self.cli("exec", "-it", "client", "--", "wget", "-qO-", "my_site"), "hello $2y 81 hunter!\n")
         self.assertIn("my-site", self.cli("ps", "compose.yaml"))
         self.assertIn("hello", self.cli("logs"))
 
@@ -54,5 +55,5 @@ class ComposeTest(ContainerCase):
 
         self.cli("down")
         self.assertIn("the app of compose.yaml, is not running", self.cli("down", status=3))
-        self.assertIn("deleted 1 volume", self.cli("down", "--volumes"))
+        self.assertIn("deleted 1 volume", self.cli("down", "-v"))
         self.cli("down", "other")

@@ -30,7 +30,7 @@ class LimitTest(ContainerCase):
             run = ["sh", "-c", "until [ -e go ]; do sleep 0.05; done; {script}"]
             restart.when = "never"
             resources = {{ {resources} }}"""
-        self.up(f"""
+        output = self.up(f"""
             app = "limits"
             [service.plain]{common}
             [service.container]{common}
@@ -41,6 +41,7 @@ class LimitTest(ContainerCase):
             self.assertFalse(os.access(CGROUPS / "memory", os.W_OK), instances)
             for service in SERVICES:
                 self.assertIn(f"{service}: limits are not enforced", self.cli("ps"))
+                self.assertIn(f"warning: {service}: limits are not enforced", output)
             self.skipTest("this user cannot set limits, and `ps` says so")
         groups = {instance["pid"]: cgroups(instance["pid"]) for instance in instances}
         self.assertEqual([bool(paths) for paths in groups.values()], [True, True])

@@ -254,7 +254,7 @@ impl AppWatcher {
                     }
                     if is_up_to_date(&status) {
                         self.display.finish(&status);
-                        self.print_warnings().await?;
+                        self.print_warnings(&status).await?;
                         return Ok(WaitOutcome::Settled);
                     }
                     if let Some(service) = find_failing(&status, |name| !is_retryable_task(&status, name))
@@ -342,7 +342,7 @@ impl AppWatcher {
                             self.display.finish(&status);
                         }
                         self.display.info(&format!("{} is ready; Ctrl-C stops it", self.app));
-                        self.print_warnings().await?;
+                        self.print_warnings(&status).await?;
                     }
                 }
                 event = self.events.next() => self.handle_event(event?),
@@ -451,7 +451,16 @@ impl AppWatcher {
     }
 
     /// Prints problems that remain although all services are ready.
-    async fn print_warnings(&mut self) -> Result<()> {
+    async fn print_warnings(&mut self, status: &AppStatus) -> Result<()> {
+        for service in &status.services {
+            for text in service.unenforced_limits() {
+                self.display.info(&format!(
+                    "warning: {}: {}",
+                    service.name,
+                    printable(text, false)
+                ));
+            }
+        }
         let health = self.client.show_health();
         let (health, stalled) = tokio::join!(health, summaries(&self.client, &self.app));
         for rejected in &health?.rejected {

@@ -54,7 +54,7 @@ pub struct DownArgs {
     all: bool,
 
     /// Also delete the app's volumes, even if it is already down; `data` and bind mounts are kept
-    #[arg(long)]
+    #[arg(short, long)]
     volumes: bool,
 
     /// Wait until standard input closes, then stop the app, unless the input cancelled that

@@ -37,6 +37,10 @@ pub struct ExecArgs {
     /// service's variables
     #[arg(trailing_var_arg = true, required = true, value_name = "CMD")]
     command: Vec<String>,
+
+    /// Accept Docker's -i, -t and -T, which have no effect: a terminal is used if there is one
+    #[arg(short = 'i', short_aliases = ['t', 'T'], action = clap::ArgAction::Count, hide = true)]
+    _docker_flags: u8,
 }
 
 /// Print a service's environment as shell exports.

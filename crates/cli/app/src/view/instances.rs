@@ -67,6 +67,11 @@ fn build_table<'a>(
         let note = match (&row.reason, &row.url) {
             (Some(reason), _) if keeps_full_reason(row) => TableCell::untruncated(reason),
             (Some(reason), _) => reason.into(),
+            (None, url) if row.ready && !row.published.is_empty() => {
+                let published = row.published.values().flatten().map(ToString::to_string);
+                let url = url.iter().map(|url| format_service_url(url, &row.addresses));
+                TableCell::untruncated(published.chain(url).collect::<Vec<_>>().join(" "))
+            }
             (None, Some(url)) if row.ready => {
                 TableCell::untruncated(format_service_url(url, &row.addresses))
             }
