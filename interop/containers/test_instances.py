@@ -92,17 +92,17 @@ class InstanceTest(ContainerCase):
 
     def test_update_loses_no_request(self):
         self.load_image()
-        port = free_port()
-        manifest = f"""
+        manifest = """
             [service.client]
             IMAGE
             needs = ["web"]
             run = ["sh", "-c", "while :; do wget -qO /dev/null http://web || echo lost; done"]
             [service.web]
             IMAGE
-            ports.http = {{ port = 80, publish = {port} }}
+            ports.http = 80
         """
         self.up(manifest)
+        port = self.json("env", "client")["WEB_PORT"]
         pids = self.ready_pids("web")
         with concurrent.futures.ThreadPoolExecutor() as pool:
             # The second update is stop-first.
