@@ -343,8 +343,9 @@ async fn resolve_app(
         return resolve::app(client, args.app.as_deref()).await;
     }
     let apps = client.list_apps().await?;
+    let is_down = |name: &str| apps.iter().all(|app| app.app != name) && has_run(session, name);
     let manifest = LocalManifest::find_among(&apps)
-        .or_else(|| LocalManifest::find_or_compose(|app| args.volumes || has_run(session, app)));
+        .or_else(|| LocalManifest::find_or_compose(|app| args.volumes || is_down(app)));
     let app = resolve::default_app(&apps, manifest.as_ref())?;
     if args.volumes && requested_app(session, args).as_ref() != Some(&app) {
         let message = format!(

@@ -47,4 +47,9 @@ fn unused_compose_file_keeps_default_app() {
     home.run(["down", "compose.yaml"]).expect_stderr("wiki, the app of compose.yaml, is not");
     home.run(["down", "--volumes"]).expect_code(3);
     home.run(["down"]).expect_code(0);
+
+    // The app may also have the compose project's name.
+    fs::write(home.path("other.toml"), "app = 'wiki'\nservice.idle.run = 'cat'\n").unwrap();
+    home.up(&home.path("other.toml"));
+    home.run(["down"]).expect_code(0);
 }

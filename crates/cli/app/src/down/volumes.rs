@@ -22,7 +22,13 @@ pub(super) async fn stop_and_remove(session: &CliSession, args: &DownArgs) -> Re
     let mut apps = AppVolumes::apps(session.data_dir.path())?;
     apps.retain(|app| args.all || requested.as_ref() == Some(app));
     let exit = match stopped {
-        Err(error) if kind_of(&error) == FailureKind::NotFound && !apps.is_empty() => Exit::Success,
+        Err(error) if kind_of(&error) == FailureKind::NotFound && !apps.is_empty() => {
+            // The error names the other project that runs under this name.
+            if offline::is_running(session.data_dir.path(), &apps[0])? {
+                return Err(error);
+            }
+            Exit::Success
+        }
         stopped => stopped?,
     };
     apps.iter().try_for_each(|app| remove(session, app))?;
