@@ -113,7 +113,7 @@ impl ContainerSpecBuilder<'_> {
         }
         match self.own_data() {
             Some(dir) if service.image().is_some() => {
-                add(MountKind::Data(dir), DATA_PATH.into(), false)
+                add(MountKind::Data(dir), DATA_PATH.into(), false);
             }
             Some(dir) => add(MountKind::Bind(dir.clone()), dir, false),
             None => {}
@@ -135,6 +135,10 @@ impl ContainerSpecBuilder<'_> {
             }
             MountSource::Bind(path) => {
                 if path.try_exists().is_ok_and(|exists| !exists) {
+                    // A database must not start empty because its files have moved.
+                    if !self.app.path.exists() {
+                        return Err(InstanceStartError::ProjectMoved(path.clone()));
+                    }
                     fs::create_dir_all(path).map_err(|error| to_error(path, error))?;
                 }
                 MountKind::Bind(path.clone())

@@ -32,6 +32,9 @@ pub(crate) enum InstanceStartError {
     #[error("failed to create or lock {dir}, which it mounts ({source}); correct its permissions, \
          or `volumes`", dir = .dir.display())]
     MountUnavailable { dir: PathBuf, source: io::Error },
+    #[error("{path}, which it mounts, is missing, and so is the app's manifest; if the project has \
+         moved, run `synod up` in its new directory", path = .0.display())]
+    ProjectMoved(PathBuf),
     #[error("failed to write its app's network table: {0}")]
     NetworkTable(io::Error),
     #[error("all container addresses are in use; stop some containers")]
