@@ -99,17 +99,17 @@ class InstanceTest(ContainerCase):
             run = ["sh", "-c", "while :; do wget -qO /dev/null http://web || echo lost; done"]
             [service.web]
             IMAGE
-            ports.http = 80
+            ports.http = { port = 80, publish = [7100, "0.0.0.0:7101"] }
         """
         self.up(manifest)
-        port = self.json("env", "client")["WEB_PORT"]
+        ports = [self.json("env", "client")["WEB_PORT"], 7100, 7101]
         pids = self.ready_pids("web")
         with concurrent.futures.ThreadPoolExecutor() as pool:
             # The second update is stop-first.
             changes = ['env.V = "2"', 'volumes = { cache = "/tmp" }']
             updates = pool.submit(lambda: [self.up(manifest + change) for change in changes])
             while not updates.done():
-                self.assertEqual(get(port), "image")
+                self.assertEqual({get(port) for port in ports}, {"image"})
             updates.result()
         self.assertNotEqual(self.ready_pids("web"), pids)
         self.assertNotIn("lost", self.cli("logs", "client"))

@@ -62,10 +62,9 @@ pub(crate) struct ListenerContext {
 
 impl ListenerContext {
     pub(crate) fn is_tcp(&self) -> bool {
-        if let Some(listener) = self.public {
-            return listener.scheme == ListenerScheme::Tcp;
+        match self.proxy.snapshot.load().config.listener(&self.listener) {
+            Some(config) => matches!(config, ListenerConfig::Tcp(_)),
+            None => self.public.is_some_and(|listener| listener.scheme == ListenerScheme::Tcp),
         }
-        let snapshot = self.proxy.snapshot.load();
-        matches!(snapshot.config.listener(&self.listener), Some(ListenerConfig::Tcp(_)))
     }
 }

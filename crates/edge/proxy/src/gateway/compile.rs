@@ -113,12 +113,7 @@ impl<'a> ConfigCompiler<'a> {
     /// Adds a listener that forwards the stable address of port `name` to `port`.
     fn add_port_listener(&mut self, app: &App, service: &Service, name: &str, port: &Port) {
         let id = self.cluster_ids[&(&*app.name, &*service.name, &*port.name)];
-        let listener = match port.protocol {
-            PortProtocol::Tcp => ListenerConfig::Tcp(id),
-            PortProtocol::Grpc | PortProtocol::Http => {
-                ListenerConfig::Http(RouteTable::new([catch_all_route(app, id)]))
-            }
-        };
+        let listener = port_listener(app, port, id);
         self.add_listener(AddressKey::service(&app.name, &service.name, name), listener);
     }
 
@@ -126,7 +121,7 @@ impl<'a> ConfigCompiler<'a> {
         for &address in &port.publish {
             let name = published_name(&app.name, address);
             let service = self.clusters[cluster.0].service.clone();
-            self.listeners.insert(name.clone(), ListenerConfig::Tcp(cluster));
+            self.listeners.insert(name.clone(), port_listener(app, port, cluster));
             self.published.insert(name, PublishedPort { address, service });
         }
     }
@@ -153,6 +148,15 @@ impl<'a> ConfigCompiler<'a> {
             addresses: self.addresses,
             published: self.published,
             rejected: self.rejected,
+        }
+    }
+}
+
+fn port_listener(app: &App, port: &Port, id: ClusterIndex) -> ListenerConfig {
+    match port.protocol {
+        PortProtocol::Tcp => ListenerConfig::Tcp(id),
+        PortProtocol::Grpc | PortProtocol::Http => {
+            ListenerConfig::Http(RouteTable::new([catch_all_route(app, id)]))
         }
     }
 }
