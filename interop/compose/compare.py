@@ -31,7 +31,7 @@ DEFAULTS = [("dockerfile", "Dockerfile"), ("mode", "ingress"), ("required", "tru
 
 def run(command, directory):
     environment = {"PATH": os.environ["PATH"], "HOME": os.environ["HOME"], "PWD": str(directory)}
-    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=120)
+    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False, timeout=120)
 
 
 def normalize(value, key, directory):
@@ -135,7 +135,8 @@ def compare(args, directory):
     has_only_port_conflicts = problems and all("uses that port" in line for line in problems)
     if init.returncode not in (0, 1) and not has_only_port_conflicts:
         return "DIFFERENT", [line for line in init.stderr.splitlines() if not line.startswith("note: ")]
-    ours = json.loads(run([args.synod, "check", "--compose-model", "."], directory).stdout)
+    file = min(name for name in FILE_NAMES if (directory / name).exists())
+    ours = json.loads(run([args.synod, "check", "--compose-model", file], directory).stdout)
     found = [*model_differences(config("--profile", "*") or active, ours, directory),
              *manifest_differences(active["services"], tomllib.loads(init.stdout), init.stderr)]
     if found:

@@ -48,7 +48,7 @@ class Benchmark(RegistryCase):
                    "mount --rbind /mnt /sys")
         self.serve("dockerd", "--data-root", self.root / "engine", "--exec-opt", "native.cgroupdriver=cgroupfs",
                    "--oom-score-adjust", "0", "--default-ulimit", f"nofile={files}:{files}")
-        self.wait_for(lambda: subprocess.run(["docker", "info"], capture_output=True).returncode == 0)
+        self.wait_for(lambda: subprocess.run(["docker", "info"], check=False, capture_output=True).returncode == 0)
         self.cli("daemon", "start")
         self.addCleanup(self.cli, "daemon", "stop", status=None)
 
@@ -70,16 +70,16 @@ class Benchmark(RegistryCase):
         self.put("compose.yaml", f"services: {{one: {IDLE}}}")
         run = f"run --detach --name one {IMAGE} sleep 1000"
         report("start one container", "ms", {
-            "synod": self.timer("synod up --detach", "synod down"),
+            "synod": self.timer("synod up --detach compose.yaml", "synod down"),
             "docker": self.timer(f"docker {run}", "docker rm --force one"),
             "podman": self.timer(f"podman {run}", "podman rm --force --time 0 one")})
 
         self.put("compose.yaml", f"services: {{a: {IDLE}, b: {IDLE}, c: {IDLE}, d: {IDLE}, redis: {{image: {IMAGE}}}}}")
         report("five services up and down", "ms", {
-            "synod": self.timer("synod up --detach; synod down"),
+            "synod": self.timer("synod up --detach compose.yaml; synod down"),
             "docker": self.timer("docker-compose up --detach; docker-compose down")})
 
-        self.shell("synod up --detach; docker-compose up --detach")
+        self.shell("synod up --detach compose.yaml; docker-compose up --detach")
         self.addCleanup(self.shell, "docker-compose down")
         inside = {"synod": "synod exec a --", "docker": "docker-compose exec -T a"}
 

@@ -21,8 +21,8 @@ use crate::session::CliSession;
 /// The flags that select a manifest, its profile and its variables.
 #[derive(Clone, Debug, Args)]
 pub struct ManifestArgs {
-    /// The manifest, a compose file, or its directory [default: the nearest app.toml, in this
-    /// directory or above, else the nearest compose file]
+    /// The manifest, its directory, or a compose file [default: the nearest app.toml, in this
+    /// directory or above]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 
@@ -46,10 +46,18 @@ impl ManifestArgs {
     /// Returns the manifest's path, without making it absolute.
     pub fn file(&self) -> Result<PathBuf> {
         let found = match &self.file {
-            Some(path) => Some(file_at(path)),
-            None => find_nearest(&[NAME]).or_else(|| find_nearest(&FILE_NAMES)),
+            Some(file) if file.is_dir() => Some(file.join(NAME)),
+            Some(file) => Some(file.clone()),
+            None => find_nearest(&[NAME]),
         };
         found.ok_or_else(|| {
+            if let Some(compose) = find_nearest(&FILE_NAMES) {
+                let message = format!(
+                    "no {NAME} was found; name the compose file, as in `synod up {}`, or run `synod init`",
+                    compose.display()
+                );
+                return Failure::new(FailureKind::NotFound, message).into();
+            }
             let message = format!(
                 "no {NAME} found in this directory or its parents; pass a manifest, as in `synod \
                  up shop/{NAME}`, or write one with `synod init`"

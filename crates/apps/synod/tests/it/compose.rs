@@ -25,16 +25,17 @@ fn checks_and_converts_project() {
 
     let reset = "services: {web: {privileged: !reset null}}";
     fs::write(home.path("compose.override.yaml"), reset).unwrap();
-    home.run(["check"]).expect_stderr("compose.yaml is valid: app wiki, 1 service");
-    let expanded = || {
-        let output = home.run(["check", "--expanded", "--profile", "seed"]);
+    home.run(["check"]).expect_code(3);
+    home.run(["check", "compose.yaml"]).expect_stderr("compose.yaml is valid: app wiki, 1 service");
+    let expanded = |file| {
+        let output = home.run(["check", file, "--expanded", "--profile", "seed"]);
         output.expect_code(0);
         output.stdout().split_once("[service.seed]").unwrap().1.to_owned()
     };
-    let from_compose = expanded();
+    let from_compose = expanded("compose.yaml");
     home.run(["init", "--containers"]).expect_stderr("the current values of SEED_TAG;");
     home.run(["check"]).expect_stderr("app.toml is valid");
-    assert_eq!(expanded(), from_compose);
+    assert_eq!(expanded("app.toml"), from_compose);
     assert!(!from_compose.contains("hunter"));
 }
 
