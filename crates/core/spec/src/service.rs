@@ -1,5 +1,7 @@
 //! Properties derived from a service: its directories, update order and commands.
 
+mod container;
+
 use std::path::PathBuf;
 
 use synod_shell::{SimpleCommand, unwrap_commands};
