@@ -27,6 +27,8 @@ pub(crate) fn seed(volume: &Path, root: &ImageRoot, target: &Path) -> io::Result
         if !is_empty(&source.path())? {
             let partial = staging.join("partial");
             copy_tree(&source.path(), &partial)?;
+            // After a power failure, the volume would otherwise keep truncated files.
+            rustix::fs::syncfs(&lock)?;
             fs::rename(partial, &complete)?;
         }
     }
