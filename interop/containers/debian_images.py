@@ -31,7 +31,7 @@ def with_libraries(*paths):
     """Returns the contents of files and directories, and of the libraries that they load."""
     paths = [pathlib.Path(shutil.which(path) or path) for path in paths]
     programs = [path for path in paths if path.is_file()]
-    libraries = re.findall(r"(/\S+) \(0x", subprocess.run(["ldd", *programs], capture_output=True, text=True).stdout)
+    libraries = re.findall(r"(/\S+) \(0x", subprocess.run(["ldd", *programs], capture_output=True, check=False, text=True).stdout)
     files = [*programs, *map(pathlib.Path, libraries), *(file for path in paths for file in path.rglob("*"))]
     return {str(file): file.read_bytes() for file in set(files) if file.is_file()}
 
@@ -56,7 +56,7 @@ class RegistryCase(ImageCase):
         self.addCleanup(server.terminate)
 
     def call(self, *command):
-        result = subprocess.run(command, cwd=self.root, env=self.variables, text=True, capture_output=True, timeout=180)
+        result = subprocess.run(command, cwd=self.root, env=self.variables, text=True, capture_output=True, check=False, timeout=180)
         self.assertEqual(result.returncode, 0, result.stderr)
         return result.stdout
 

@@ -39,7 +39,7 @@ class ContainerCase(unittest.TestCase):
     """Gives each test a project directory, `self.root`, and a data directory, `self.data`."""
 
     def setUp(self):
-        if "SYNOD_TEST_NAMESPACES" not in os.environ:
+        if "IN_TEST_NAMESPACES" not in os.environ:
             self.fail("run this test through harness.py")
         base = pathlib.Path(tempfile.mkdtemp())
         base.chmod(0o755)
@@ -57,7 +57,7 @@ class ContainerCase(unittest.TestCase):
         """Checks the exit status unless it is None, and returns all output."""
         env = {**self.variables, "SYNOD_DATA_DIR": str(self.data), **variables}
         result = subprocess.run([os.environ["SYNOD_BINARY"], *args], cwd=self.root, env=env, text=True, timeout=180,
-                                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+                                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=False, stderr=subprocess.STDOUT)
         if status is not None:
             self.assertEqual(result.returncode, status, result.stdout)
         return result.stdout
@@ -125,7 +125,7 @@ def run_as(user_id, arguments):
         if nginx := shutil.which("nginx"):
             shutil.copy(nginx, base)
         env = {"HOME": home, "TMPDIR": home, "PATH": f"{base}:/usr/sbin:/usr/bin:{os.environ['PATH']}",
-               "SYNOD_BINARY": shutil.copy(os.environ["SYNOD_BINARY"], f"{base}/synod"), "SYNOD_TEST_NAMESPACES": "1"}
+               "SYNOD_BINARY": shutil.copy(os.environ["SYNOD_BINARY"], f"{base}/synod"), "IN_TEST_NAMESPACES": "1"}
         print(f"as user {user_id}", flush=True)
         return subprocess.call(["unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", SETUP, "sh",
                                 "setpriv", f"--reuid={user_id}", f"--regid={user_id}", "--clear-groups",
@@ -136,4 +136,4 @@ if __name__ == "__main__":
     users, arguments = {"root": 0, "user": USER_ID}, sys.argv[1:]
     if arguments[:1] == ["--only"]:
         users, arguments = {arguments[1]: users[arguments[1]]}, arguments[2:]
-    sys.exit(int(any([run_as(user_id, arguments) for user_id in users.values()])))
+    sys.exit(max(abs(run_as(user_id, arguments)) for user_id in users.values()))

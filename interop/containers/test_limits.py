@@ -20,7 +20,7 @@ def cgroups(pid):
 
 def counter(groups, file, name):
     text = "".join((group / file).read_text() for group in groups if (group / file).exists())
-    return int(re.search(rf"^{name} (\d+)", text, re.M)[1])
+    return int(re.search(rf"^{name} (\d+)", text, re.MULTILINE)[1])
 
 
 class LimitTest(ContainerCase):
@@ -54,15 +54,15 @@ class LimitTest(ContainerCase):
     def test_why_names_an_oom_kill(self):
         instances = self.start("dd if=/dev/zero of=/dev/null bs=128M count=1", 'memory = "32MiB"')
         for service in SERVICES:
-            self.wait_for(lambda: "out of memory" in self.cli("why", service, status=None))
+            self.wait_for(lambda service=service: "out of memory" in self.cli("why", service, status=None))
         for groups in instances.values():
             self.wait_for_removal(groups)
 
     def test_cpu_and_pids_hold_and_a_killed_shim_leaves_no_cgroup(self):
         script = "(for n in 1 2 3 4 5 6; do sleep 1000 & done); while :; do :; done"
         for pid, groups in self.start(script, "cpu = 0.1, pids = 5").items():
-            self.wait_for(lambda: counter(groups, "pids.events", "max"))
-            self.wait_for(lambda: counter(groups, "cpu.stat", "nr_throttled"))
+            self.wait_for(lambda groups=groups: counter(groups, "pids.events", "max"))
+            self.wait_for(lambda groups=groups: counter(groups, "cpu.stat", "nr_throttled"))
             shim = re.search(r"PPid:\s(\d+)", pathlib.Path(f"/proc/{pid}/status").read_text())[1]
             os.kill(int(shim), signal.SIGKILL)
             self.wait_for_removal(groups)

@@ -122,8 +122,7 @@ class PullTest(ImageCase):
 
     def test_proxies_and_private_authorities(self):
         subprocess.run(
-            "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out crt -subj /CN=mock "
-            "-addext subjectAltName=DNS:registry.test,IP:127.0.0.1 -addext basicConstraints=CA:FALSE".split(),
+            ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key", "-out", "crt", "-subj", "/CN=mock", "-addext", "subjectAltName=DNS:registry.test,IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"],
             cwd=self.root, check=True, capture_output=True)
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(self.root / "crt", self.root / "key")

@@ -36,7 +36,7 @@ class ResolveTest(ImageCase):
 
     def start_registry(self):
         with socket.create_server(("127.0.0.1", 0)) as free:
-            host = "%s:%d" % free.getsockname()
+            host = f"127.0.0.1:{free.getsockname()[1]}"
         self.put("registry.yml", f"version: 0.1\nstorage: {{inmemory: {{}}}}\nhttp: {{addr: '{host}'}}")
         registry = self.enterContext(subprocess.Popen(
             ["docker-registry", "serve", "registry.yml"], cwd=self.root, text=True,

@@ -108,7 +108,7 @@ class Runc(ContainerCase):
             with self.subTest(script):
                 self.assertEqual(self.sh(name, script), expected)
         self.assertIn("not permitted", self.sh("admin", "unshare -U true", status=1))
-        found = subprocess.run(["grep", "-rlsFe", self.sh("web", "echo $KEY"), self.data], capture_output=True)
+        found = subprocess.run(["grep", "-rlsFe", self.sh("web", "echo $KEY"), self.data], check=False, capture_output=True)
         self.assertEqual(found.stdout, b"")
 
         self.cli("config", "set", "settings.level", "2")
@@ -125,7 +125,7 @@ class Runc(ContainerCase):
         command = [os.environ["SYNOD_BINARY"], "exec", "box/web", "--", "sh", "-c"]
         data = os.urandom(1 << 20)
         result = subprocess.run([*command, "cat; echo e > /dev/stderr"], env=self.variables, input=data,
-                                capture_output=True, timeout=30)
+                                capture_output=True, check=False, timeout=30)
         self.assertEqual((result.stdout == data, result.stderr), (True, b"e\n"))
 
         with subprocess.Popen([*command, "tail -f /server; :"], env=self.variables, stdout=subprocess.PIPE) as process:
@@ -184,7 +184,7 @@ class Crun(Runc):
                 status=1)
         for name, (_, reason) in cases.items():
             with self.subTest(name):
-                self.until(lambda: " ".join(self.cli("why", name, status=None).split()), reason)
+                self.until(lambda name=name: " ".join(self.cli("why", name, status=None).split()), reason)
 
     def test_doctor_names_the_runtime(self):
         self.assertIn(self.runtime, self.cli("doctor", "--containers"))
