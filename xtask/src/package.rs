@@ -38,7 +38,7 @@ pub(crate) struct PackageOptions {
     #[arg(long = "try")]
     pub(crate) try_out: bool,
     /// Also installs the Debian package in a fresh Debian system, boots it, and tests the units.
-    /// Requires root, debootstrap and systemd-nspawn.
+    /// A QEMU guest then tests limits on cgroup v2. Requires root, debootstrap, systemd-nspawn and QEMU.
     #[arg(long)]
     pub(crate) try_systemd: bool,
 }
@@ -85,7 +85,11 @@ pub(crate) fn run(
     if options.try_out {
         smoke_test::deb(&deb)?;
     }
-    if options.try_systemd { smoke_test::systemd(root, &deb) } else { Ok(CheckOutcome::Passed) }
+    if options.try_systemd {
+        smoke_test::systemd(root, &deb, &program)
+    } else {
+        Ok(CheckOutcome::Passed)
+    }
 }
 
 /// Creates the tree that is installed below `/usr` or `/usr/local`.

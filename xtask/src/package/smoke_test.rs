@@ -33,20 +33,24 @@ pub(super) fn deb(deb: &Path) -> anyhow::Result<()> {
     run_example(&root.path().join("usr")).context("the Debian package does not work")
 }
 
-pub(super) fn systemd(root: &Path, deb: &Path) -> anyhow::Result<CheckOutcome> {
-    let lacks_tool =
-        ["debootstrap", "systemd-nspawn"].iter().any(|tool| build::find_program(tool).is_none());
+pub(super) fn systemd(root: &Path, deb: &Path, program: &Path) -> anyhow::Result<CheckOutcome> {
+    let lacks_tool = ["debootstrap", "qemu-system-x86_64", "systemd-nspawn"]
+        .iter()
+        .any(|tool| build::find_program(tool).is_none());
     if lacks_tool || !rustix::process::geteuid().is_root() {
         eprintln!(
-            "== THE UNITS WERE NOT TESTED: that requires root, debootstrap and systemd-container"
+            "== THE UNITS WERE NOT TESTED: that requires root, debootstrap, QEMU and systemd-container"
         );
         return Ok(CheckOutcome::Skipped);
     }
-    let status = Command::new(root.join("packaging/try-systemd.sh"))
-        .arg(deb)
-        .stdin(Stdio::null())
-        .status()?;
-    Ok(if status.success() { CheckOutcome::Passed } else { CheckOutcome::Failed })
+    for (script, input) in
+        [("packaging/try-systemd.sh", deb), ("packaging/try-cgroup-v2.sh", program)]
+    {
+        if !Command::new(root.join(script)).arg(input).stdin(Stdio::null()).status()?.success() {
+            return Ok(CheckOutcome::Failed);
+        }
+    }
+    Ok(CheckOutcome::Passed)
 }
 
 fn run_example(prefix: &Path) -> anyhow::Result<()> {
