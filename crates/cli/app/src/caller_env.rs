@@ -138,7 +138,7 @@ fn read_dotenv(app: &App, environment: &Variables) -> Result<Variables> {
         return Ok(Variables::new());
     }
     let text = fs::read(&path).map_err(|error| read_error(".env", &path, &error))?;
-    parse(&path, text, &|current, name| {
+    parse(&path, &text, &|current, name| {
         environment.get(name).or_else(|| current.get(name)).cloned()
     })
 }
@@ -153,7 +153,7 @@ fn read_env_files(service: &Service, caller_env: &SuppliedEnvironment) -> Result
             let earlier = merged.get(name).or_else(|| caller_env.environment.get(name));
             earlier.or_else(|| caller_env.dotenv.get(name)).cloned()
         };
-        let file_variables = parse(path, text, &|current, name| {
+        let file_variables = parse(path, &text, &|current, name| {
             current.get(name).cloned().or_else(|| lookup_outer(name))
         })?;
         merged.extend(file_variables);
@@ -163,14 +163,14 @@ fn read_env_files(service: &Service, caller_env: &SuppliedEnvironment) -> Result
 
 fn parse(
     path: &Path,
-    text: Vec<u8>,
+    text: &[u8],
     lookup: &dyn Fn(&Variables, &str) -> Option<String>,
 ) -> Result<Variables> {
     let invalid = |reason: String| {
         let message = format!("{}: {reason}; nothing was changed [SYN-0001]", path.display());
         Failure::new(FailureKind::Usage, message)
     };
-    let text = synod_manifest::decode_text(&text)
+    let text = synod_manifest::decode_text(text)
         .map_err(|_| invalid("it is not UTF-8 text; save it as UTF-8".to_owned()))?;
     Ok(parse_env_file(&text, lookup).map_err(|error| invalid(error.to_string()))?)
 }
