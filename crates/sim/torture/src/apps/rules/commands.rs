@@ -67,7 +67,16 @@ fn allowed_codes(
         _ => false,
     };
     let has_concurrent = concurrent_intents(intents, index, command).next().is_some();
-    let codes_by_condition: [(bool, &[i32]); 7] = [
+    // A daemon that a test of either project has started in its sandbox accepts no other app.
+    let is_refused_by_test = command.output.contains("the sandbox of a test")
+        && history.commands.iter().enumerate().any(|(other, test)| {
+            other != index
+                && test.kind == CliCommand::Test
+                && test.started <= ended
+                && started <= test.ended + EFFECT_DELAY_MS
+        });
+    let codes_by_condition: [(bool, &[i32]); 8] = [
+        (is_refused_by_test, &[4]),
         (app_states.may_be_present, &[code_if_present]),
         (app_states.may_be_absent, &[code_if_absent]),
         (has_concurrent, &[code_if_present, code_if_absent, 1, 4]),
