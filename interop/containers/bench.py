@@ -3,6 +3,7 @@
 It needs dockerd, docker, docker-init, docker-compose and podman in PATH.
 """
 
+import os
 import pathlib
 import re
 import resource
@@ -37,6 +38,12 @@ class Benchmark(RegistryCase):
             return took * 1000
         return measure
 
+    def start_timer(self, line, reset):
+        """Measures until the container's program writes to a FIFO."""
+        clock = "date +%s%3N"
+        script = f"t=$({clock}); {line} >&2 & timeout 60 cat started; echo $(($({clock}) - t)); wait $!; {reset} >&2"
+        return lambda: int(self.shell(script))
+
     def start_engines(self):
         files, tasks = (resource.getrlimit(kind)[1] for kind in (resource.RLIMIT_NOFILE, resource.RLIMIT_NPROC))
         self.put("containers.conf", f'[containers]\ndefault_ulimits = ["nofile={files}:{files}", "nproc={tasks}:{tasks}"]\n'
@@ -67,12 +74,14 @@ class Benchmark(RegistryCase):
         self.put("other.toml", "app = 'other'\nservice.idle.run = 'cat'")
         self.cli("up", "--detach", "other.toml")
         self.addCleanup(self.cli, "down", "--all")
-        self.put("compose.yaml", f"services: {{one: {IDLE}}}")
-        run = f"run --detach --name one {IMAGE} sleep 1000"
+        os.mkfifo(self.root / "started")
+        command = "sh -c 'echo >/started; exec sleep 1000'"
+        self.put("compose.yaml", f'services: {{one: {{image: {IMAGE}, command: "{command}", volumes: [./started:/started]}}}}')
+        run = f"run --detach --name one --volume $PWD/started:/started {IMAGE} {command}"
         report("start one container", "ms", {
-            "synod": self.timer("synod up --detach compose.yaml", "synod down"),
-            "docker": self.timer(f"docker {run}", "docker rm --force one"),
-            "podman": self.timer(f"podman {run}", "podman rm --force --time 0 one")})
+            "synod": self.start_timer("synod up --detach compose.yaml", "synod down"),
+            "docker": self.start_timer(f"docker {run}", "docker rm --force one"),
+            "podman": self.start_timer(f"podman {run}", "podman rm --force --time 0 one")})
 
         self.put("compose.yaml", f"services: {{a: {IDLE}, b: {IDLE}, c: {IDLE}, d: {IDLE}, redis: {{image: {IMAGE}}}}}")
         report("five services up and down", "ms", {
