@@ -114,9 +114,16 @@ fn stop_reasons(
     // The daemon scheduled the instance some time before its process started.
     let scheduled_at = process.started.saturating_sub(EFFECT_DELAY_MS);
     let oldest_version = intents.oldest_version(component, scheduled_at, process.started);
+    // A test adds variables to its services, so a plain `up` replaces them.
+    let is_from_test = intents.all.iter().any(|intent| {
+        intent.goal == IntentGoal::UpForTest
+            && intent.from <= process.started
+            && intent.until >= scheduled_at
+    });
     let is_reason = |intent: &&CommandIntent| match intent.goal {
         IntentGoal::Down => true,
         IntentGoal::Restart(target) | IntentGoal::Stop(target) => target == component,
+        IntentGoal::Up if is_from_test => component != AppComponent::Migrate,
         // An update lets a running task finish.
         _ => {
             component != AppComponent::Migrate
