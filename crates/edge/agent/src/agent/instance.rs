@@ -286,7 +286,11 @@ impl InstanceTask {
                         link = *new_link;
                         (exited, stopping) = (status.exit, status.stopping);
                     }
-                    Adoption::Exited(exit) => exited = Some(exit),
+                    Adoption::Exited(exit) => {
+                        // The shim may have died while children of the main process still ran.
+                        self.kill_orphans(&record.processes).await;
+                        exited = Some(exit);
+                    }
                     Adoption::Lost => {
                         self.mark_unready();
                         entry.sync(false).await;
@@ -437,7 +441,10 @@ impl InstanceTask {
                             None => self.stop(link, StopReason::Requested).await,
                         }
                     }
-                    Adoption::Exited(exit) => return exit,
+                    Adoption::Exited(exit) => {
+                        self.kill_orphans(&record.processes).await;
+                        return exit;
+                    }
                     Adoption::Lost => {
                         self.kill_orphans(&record.processes).await;
                         return ExitRecord { stop_requested: true, ..shim_lost_exit() };
