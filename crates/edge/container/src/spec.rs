@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use synod_netns::NetworkSpec;
 
-/// What a container needs in addition to the command and environment of a plain process.
+/// A container's settings, beyond the command and environment of a plain process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
     /// The path of crun or runc, from [`find_runtime`](crate::find_runtime).

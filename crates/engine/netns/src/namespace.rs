@@ -11,7 +11,7 @@ use crate::address::{INSTANCE_ADDRESSES, RESOLVER};
 use crate::netlink::{self, NetlinkMessage};
 use crate::syn_queue::{SynQueue, Verdict};
 
-/// Where the rules send connections and DNS queries. The container cannot use this port, so it is
+/// The port for redirected connections and DNS queries. The container cannot use it, so it is
 /// an unusual one above the ephemeral range.
 const RELAY: SocketAddrV4 = SocketAddrV4::new(*RESOLVER.ip(), 65_011);
 

@@ -26,7 +26,7 @@ const QUEUE_HEADER: [u8; 4] = [0; 4];
 /// The longest IP header, and two ports.
 const COPIED_BYTES: u8 = 64;
 
-/// What happens to a SYN. The value is the packet mark that the namespace's rules match.
+/// The verdict on a SYN. The value is the packet mark that the namespace's rules match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Pass = 0,
