@@ -146,6 +146,7 @@ fn wait_until_adopted(pid: u32) {
     let is_grandchild =
         || descendants(own).iter().any(|it| it.process.pid == pid && it.parent != own);
     while is_grandchild() && Instant::now() < deadline {
+        // The kernel does not notify the new parent, so poll.
         thread::sleep(Duration::from_millis(1));
     }
 }

@@ -95,6 +95,7 @@ fn follow_terminal_size(init: u32) -> io::Result<()> {
     thread::Builder::new().spawn(move || {
         // The kernel signals the program only if the size differs.
         while tcgetwinsize(io::stdin()).and_then(|size| tcsetwinsize(&terminal, size)).is_ok() {
+            // Polling avoids a SIGWINCH handler, and a resize is not urgent.
             thread::sleep(Duration::from_millis(200));
         }
     })?;

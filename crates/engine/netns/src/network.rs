@@ -102,6 +102,7 @@ fn hand_out_sockets(listener: &UnixListener) {
                 });
             }
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
+            // Without free descriptors, an immediate retry would spin.
             Err(_) => thread::sleep(Duration::from_millis(10)),
         }
     }

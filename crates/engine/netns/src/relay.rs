@@ -82,6 +82,7 @@ impl Relay {
     pub(crate) async fn flush(&self) {
         let flushed = async {
             while Rc::strong_count(&self.sending) > 1 || !self.redirected.borrow().is_empty() {
+                // This runs only at exit, so connections need not signal their end.
                 sleep(Duration::from_millis(1)).await;
             }
         };
@@ -204,6 +205,7 @@ impl Relay {
                     Some(task) => drop(task.send(Client { stream, sending: self.sending.clone() })),
                     None => splice::reset(&stream),
                 },
+                // Without free descriptors, an immediate retry would spin.
                 Err(_) => sleep(Duration::from_millis(10)).await,
             }
         }

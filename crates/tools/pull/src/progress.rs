@@ -47,6 +47,7 @@ impl<'a> PullProgress<'a> {
     /// Redraws the bar until the future is dropped.
     pub(crate) async fn draw(&self) -> Infallible {
         let started = Instant::now();
+        // A short pull shows no bar.
         tokio::time::sleep(Duration::from_secs(1)).await;
         loop {
             tokio::time::sleep(self.reporter.status_interval()).await;

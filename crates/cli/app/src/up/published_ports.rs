@@ -43,6 +43,7 @@ pub(super) async fn check(client: &AdminClient, app: &App) -> Result<()> {
             let message = format!("the app runs without a {}: {}", port.object, port.reason);
             return Err(Failure::new(FailureKind::Conflict, message).into());
         }
+        // The health route has no watch, so poll it.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
