@@ -109,7 +109,7 @@ def containers(synod, nginx):
         return "SKIPPED: creating a user with subordinate ids needs root"
     environment = dict(os.environ, SYNOD_BINARY=str(synod), PATH=f"{nginx}:{os.environ['PATH']}")
     output = output_of([sys.executable, Path(__file__).with_name("containers") / "harness.py"], environment, 1800)
-    return "; ".join(line for line in output.splitlines() if line.startswith("Ran "))
+    return "; ".join(line for line in output.splitlines() if line.startswith(("Ran ", "OK")))
 
 
 def in_a_browser(synod, clients):
