@@ -1,5 +1,7 @@
 //! The cluster's own certificate authority.
 
+pub(crate) mod node_ca;
+
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime};

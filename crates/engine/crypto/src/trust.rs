@@ -1,17 +1,18 @@
-//! Verifies that a server is a member of the expected cluster.
+//! Verifies that a server is a member or node of the expected cluster.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
+use crate::node_tls::SERVER_NAME;
 use crate::{MemberIdentity, Sha256Digest, sha256};
 
-/// The CA that must have issued a server's member certificate.
+/// The CA that must have issued a server's certificate.
 #[derive(Clone, Debug)]
 pub enum ClusterTrust {
     /// The CA with this certificate.
@@ -20,15 +21,26 @@ pub enum ClusterTrust {
     Digest(Sha256Digest),
 }
 
-/// Verifies a member by the identity in its certificate. Host names are ignored: members move, and
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ExpectedPeer {
+    /// Any member of the store.
+    Member,
+    /// The node that the connection names.
+    Named,
+    /// Any node that is a server.
+    Server,
+}
+
+/// Verifies a peer by the identity in its certificate. Host names are ignored: peers move, and
 /// an address proves no more than the identity.
 #[derive(Debug)]
-pub(crate) struct MemberVerifier {
+pub(crate) struct ClusterVerifier {
     pub(crate) trust: ClusterTrust,
+    pub(crate) peer: ExpectedPeer,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
-impl MemberVerifier {
+impl ClusterVerifier {
     fn authority<'a>(
         &'a self,
         presented: &'a [CertificateDer<'a>],
@@ -43,12 +55,12 @@ impl MemberVerifier {
     }
 }
 
-impl ServerCertVerifier for MemberVerifier {
+impl ServerCertVerifier for ClusterVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
+        server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
@@ -57,8 +69,16 @@ impl ServerCertVerifier for MemberVerifier {
         let algorithms = self.provider.signature_verification_algorithms.all;
         let parsed = ParsedCertificate::try_from(end_entity)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
-        MemberIdentity::from_certificate(end_entity)
-            .map_err(|_| CertificateError::ApplicationVerificationFailure)?;
+        match self.peer {
+            ExpectedPeer::Member => {
+                MemberIdentity::from_certificate(end_entity)
+                    .map_err(|_| CertificateError::ApplicationVerificationFailure)?;
+            }
+            ExpectedPeer::Named => verify_server_name(&parsed, server_name)?,
+            ExpectedPeer::Server => {
+                verify_server_name(&parsed, &SERVER_NAME.try_into().expect("a valid DNS name"))?;
+            }
+        }
         Ok(ServerCertVerified::assertion())
     }
 

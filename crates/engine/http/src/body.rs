@@ -1,9 +1,11 @@
 //! Request and response bodies.
 
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use synod_task::BoxFuture;
@@ -14,6 +16,8 @@ pub enum ClientBody {
     Forwarded(Incoming),
     /// Bytes in memory.
     Full(Bytes),
+    /// Any other body, such as a file or a handler's request.
+    Streamed(UnsyncBoxBody<Bytes, io::Error>),
 }
 
 impl ClientBody {
@@ -21,18 +25,27 @@ impl ClientBody {
     pub fn empty() -> Self {
         Self::Full(Bytes::new())
     }
+
+    pub fn streamed<B>(body: B) -> Self
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: std::error::Error + Send + Sync,
+    {
+        Self::Streamed(body.map_err(io::Error::other).boxed_unsync())
+    }
 }
 
 impl Body for ClientBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = io::Error;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match self.get_mut() {
-            Self::Forwarded(body) => Pin::new(body).poll_frame(context),
+            Self::Forwarded(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
+            Self::Streamed(body) => Pin::new(body).poll_frame(context),
             Self::Full(bytes) if bytes.is_empty() => Poll::Ready(None),
             Self::Full(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
         }
@@ -41,6 +54,7 @@ impl Body for ClientBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Forwarded(body) => body.is_end_stream(),
+            Self::Streamed(body) => body.is_end_stream(),
             Self::Full(bytes) => bytes.is_empty(),
         }
     }
@@ -48,6 +62,7 @@ impl Body for ClientBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Forwarded(body) => body.size_hint(),
+            Self::Streamed(body) => body.size_hint(),
             Self::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
         }
     }

@@ -36,6 +36,12 @@ impl HttpConnection {
         Box::pin(self.0.ready())
     }
 
+    /// Returns whether the connection can send another request now.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.0.is_ready()
+    }
+
     /// Sends `request` and waits for the response head. The caller sets the `Host` header.
     pub fn send(
         &mut self,

@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ServerConfig};
 
 use crate::provider::provider;
 use crate::tls::{ERROR_SUBJECT, root_store};
-use crate::trust::MemberVerifier;
+use crate::trust::{ClusterVerifier, ExpectedPeer};
 use crate::{ClusterTrust, Error, MemberCredentials};
 
 /// Returns the server configuration for the peer port. Client certificates are verified but
@@ -43,7 +43,8 @@ pub fn member_client_config(
     credentials: Option<&MemberCredentials>,
 ) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider();
-    let verifier = Arc::new(MemberVerifier { trust, provider: provider.clone() });
+    let verifier =
+        Arc::new(ClusterVerifier { trust, peer: ExpectedPeer::Member, provider: provider.clone() });
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .map_err(Error::invalid(ERROR_SUBJECT))?
