@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::Bindings;
+use crate::{Bindings, Reservation};
+
+/// The start of each wait reason that concerns an absent node.
+pub(crate) const NODE_WAIT_PREFIX: &str = "its node ";
 
 /// One run of a service in a slot. Only the control plane writes it.
 ///
@@ -30,7 +33,8 @@ pub struct Instance {
     pub desired: Desired,
     /// Whether the instance gets no requests, but keeps running in case its successor fails.
     pub on_standby: bool,
-    /// One-line reasons why the instance has not started. Empty once `desired` is `Run`.
+    /// One-line reasons why the instance has not started. Once `desired` is `Run`, they are empty
+    /// unless the instance waits for its lost node.
     pub wait_reasons: Vec<String>,
     /// The number of consecutive failures in this slot before this instance.
     pub failures: u32,
@@ -42,9 +46,25 @@ pub struct Instance {
     pub created_ms: u64,
     /// The exit of the previous instance in this slot.
     pub previous_exit: Option<Exit>,
+    /// `None` if the instance was created outside a cluster.
+    pub reservation: Option<Reservation>,
 }
 
 impl Instance {
+    /// Returns whether the instance waits for an absent node. Its status is then outdated.
+    #[must_use]
+    pub fn waits_for_node(&self) -> bool {
+        self.wait_reasons.iter().any(|reason| reason.starts_with(NODE_WAIT_PREFIX))
+    }
+
+    /// Splits an id into its service, slot and serial.
+    #[must_use]
+    pub fn parse_id(id: &str) -> Option<(&str, u32, u64)> {
+        let (rest, serial) = id.rsplit_once('-')?;
+        let (service, slot) = rest.rsplit_once('-')?;
+        Some((service, slot.parse().ok()?, serial.parse().ok()?))
+    }
+
     /// Returns the numeric suffix of the id. Within a slot, newer instances have higher serials.
     #[must_use]
     pub fn serial(&self) -> u64 {
@@ -94,6 +114,8 @@ pub struct InstanceStatus {
     pub failed_bindings: Bindings,
     /// Whether `ports` are in the instance's own network namespace instead of the host's.
     pub has_private_ports: bool,
+    /// The address of the instance on its node, once it is known. Set only in a cluster.
+    pub address: Option<IpAddr>,
     /// One-line messages that name the limits that are not enforced, the reason and the remedy.
     pub unenforced_limits: Vec<String>,
     pub exit: Option<Exit>,

@@ -14,10 +14,10 @@ use latency::LatencyEstimate;
 
 /// The health of one cluster's endpoints.
 #[derive(Debug)]
-pub struct HealthBalancer {
+pub struct HealthBalancer<A = SocketAddr> {
     breaker: Option<Breaker>,
     balance: Balance,
-    endpoints: BTreeMap<SocketAddr, EndpointHealth>,
+    endpoints: BTreeMap<A, EndpointHealth>,
     cursor: usize,
 }
 
@@ -30,10 +30,10 @@ struct EndpointHealth {
 /// An attempt in progress, which must be passed to [`HealthBalancer::finish`].
 #[derive(Debug)]
 #[must_use]
-pub struct AttemptTicket {
+pub struct AttemptTicket<A = SocketAddr> {
     /// The endpoint's index among the candidates.
     pub index: usize,
-    address: SocketAddr,
+    address: A,
     epoch: u64,
 }
 
@@ -46,7 +46,7 @@ pub enum AttemptOutcome {
     Unknown,
 }
 
-impl HealthBalancer {
+impl<A: Clone + Ord> HealthBalancer<A> {
     #[must_use]
     pub fn new(settings: &Resilience) -> Self {
         let balance = settings.balance.unwrap_or(Balance::RoundRobin);
@@ -55,12 +55,13 @@ impl HealthBalancer {
 
     /// Replaces the endpoints. Those that remain keep their state, except for ejections that now
     /// exceed the cap.
-    pub fn set_endpoints(&mut self, addresses: &[SocketAddr], now: Duration) {
+    pub fn set_endpoints(&mut self, addresses: &[A], now: Duration) {
         let fastest = self.healthy_latencies().min().unwrap_or_default();
         let new =
             EndpointHealth { latency: LatencyEstimate::new(fastest, now), ..Default::default() };
         let health = |address| self.endpoints.get(address).copied().unwrap_or(new);
-        self.endpoints = addresses.iter().map(|address| (*address, health(address))).collect();
+        self.endpoints =
+            addresses.iter().map(|address| (address.clone(), health(address))).collect();
         let max = self.ejected_max();
         let ejected = self.endpoints.values_mut().filter(|health| health.ejection.is_ejected());
         ejected.skip(max).for_each(|health| health.ejection.readmit(now));
@@ -70,11 +71,23 @@ impl HealthBalancer {
     /// if all are ejected.
     pub fn pick(
         &mut self,
-        candidates: &[SocketAddr],
-        tried: &[SocketAddr],
+        candidates: &[A],
+        tried: &[A],
         now: Duration,
         random: u64,
-    ) -> Option<AttemptTicket> {
+    ) -> Option<AttemptTicket<A>> {
+        self.pick_ranked(candidates, &vec![(); candidates.len()], tried, now, random)
+    }
+
+    /// Like [`pick`](Self::pick), but also prefers the lowest of `ranks`, one for each candidate.
+    pub fn pick_ranked(
+        &mut self,
+        candidates: &[A],
+        ranks: &[impl Ord],
+        tried: &[A],
+        now: Duration,
+        random: u64,
+    ) -> Option<AttemptTicket<A>> {
         // A request with an older configuration may have candidates that are no longer known.
         let health =
             |index: usize| self.endpoints.get(&candidates[index]).copied().unwrap_or_default();
@@ -82,8 +95,9 @@ impl HealthBalancer {
         let mut eligible: Vec<usize> = (0..candidates.len())
             .filter(|index| health(*index).ejection.is_available(now))
             .collect();
-        let fewest = eligible.iter().map(tries).min()?;
-        eligible.retain(|index| tries(index) == fewest);
+        let order = |index: &usize| (tries(index), &ranks[*index]);
+        let best = eligible.iter().map(order).min()?;
+        eligible.retain(|index| order(index) == best);
 
         let nth = |n: usize| eligible[n % eligible.len()];
         let (first, offset) = ((random >> 40) as usize, (random & 0xff_ffff) as usize);
@@ -101,7 +115,7 @@ impl HealthBalancer {
             // If retries moved the cursor, each request could start at the failing endpoint.
             (_, Balance::RoundRobin) => nth(first),
         };
-        let address = candidates[index];
+        let address = candidates[index].clone();
         let epoch = self.endpoints.get_mut(&address).map_or(0, |health| {
             health.latency.start();
             health.ejection.start(now)
@@ -113,7 +127,7 @@ impl HealthBalancer {
     /// the endpoint.
     pub fn finish(
         &mut self,
-        ticket: &AttemptTicket,
+        ticket: &AttemptTicket<A>,
         outcome: AttemptOutcome,
         mut latency: Duration,
         now: Duration,

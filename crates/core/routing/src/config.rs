@@ -4,7 +4,6 @@
 //! swapped in atomically. A request keeps the configuration that it started with.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use synod_spec::{Resilience, Route};
@@ -12,7 +11,8 @@ use thiserror::Error;
 
 use crate::host_map::HostMap;
 use crate::{
-    ClusterIndex, ErrorCause, HostPattern, HttpRoute, ProtectedPaths, RouteIndex, RouteTable,
+    ClusterIndex, EndpointAddress, ErrorCause, HostPattern, HttpRoute, ProtectedPaths, RouteIndex,
+    RouteTable, UpstreamEndpoint,
 };
 
 /// The name of the listener that serves all routes and services on loopback.
@@ -235,10 +235,10 @@ pub struct UpstreamCluster {
     /// The service's settings, which those of a route override.
     pub resilience: Resilience,
     pub protocol: UpstreamProtocol,
-    /// The ready instances.
+    /// The ready instances, in order of priority.
     pub endpoints: Vec<UpstreamEndpoint>,
     /// Addresses of instances that are about to be stopped.
-    pub draining: Vec<SocketAddr>,
+    pub draining: Vec<EndpointAddress>,
     /// One line per unready instance that explains its state.
     pub unready_reasons: Vec<String>,
     /// Whether an unready instance is being replaced, so that requests may wait for its successor
@@ -268,23 +268,14 @@ pub enum UpstreamProtocol {
     Tcp,
 }
 
-/// A ready instance and its address.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct UpstreamEndpoint {
-    pub instance: String,
-    pub address: SocketAddr,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn picks_endpoints_round_robin() {
-        let endpoint = |n: u16| UpstreamEndpoint {
-            instance: format!("i{n}"),
-            address: SocketAddr::from(([127, 0, 0, 1], n)),
-        };
+        let endpoint =
+            |n: u16| UpstreamEndpoint::direct(format!("i{n}"), ([127, 0, 0, 1], n).into());
         let mut cluster = UpstreamCluster {
             service: "shop/stock".into(),
             port: "http".into(),

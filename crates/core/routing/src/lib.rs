@@ -19,6 +19,7 @@ mod caller;
 mod cause;
 mod chunked;
 mod config;
+mod endpoint;
 mod explain;
 mod find;
 mod grpc;
@@ -39,6 +40,7 @@ mod table;
 mod timeout;
 mod trace_context;
 mod trusted_proxies;
+mod tunnel_target;
 mod window_check;
 
 pub use address_filter::AddressFilter;
@@ -47,7 +49,10 @@ pub use caller::is_local_caller;
 pub use cause::ErrorCause;
 pub use config::{
     LOOPBACK_LISTENER, ListenerConfig, PUBLIC_LISTENER, RoutingConfig, RoutingConfigError,
-    TcpRoute, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
+    TcpRoute, UpstreamCluster, UpstreamProtocol,
+};
+pub use endpoint::{
+    EndpointAddress, EndpointPriority, TunnelAddress, UpstreamEndpoint, pick_lowest,
 };
 pub use explain::{
     ExplainError, ExplainRequest, ExplainedPolicy, ExplainedTarget, RouteExplainer,
@@ -73,4 +78,5 @@ pub use table::RouteTable;
 pub use timeout::RouteTimeout;
 pub use trace_context::TraceContext;
 pub use trusted_proxies::{TrustedProxies, TrustedProxiesError};
+pub use tunnel_target::TunnelTarget;
 pub use window_check::WindowCheck;

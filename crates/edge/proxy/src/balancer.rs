@@ -1,13 +1,14 @@
 //! Chooses among the endpoints of a cluster.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use synod_routing::{ErrorCause, UpstreamCluster};
+use synod_routing::{EndpointAddress, EndpointPriority, ErrorCause, UpstreamCluster, pick_lowest};
 use tokio::time::Instant;
 
 use crate::FailedConnection;
 use crate::hold::{AttemptError, RetryWindow};
+use crate::node_tunnel::PeerState;
 use crate::pool::EndpointPool;
 
 /// A cluster's connection pools and round-robin state.
@@ -18,6 +19,41 @@ pub(crate) struct ClusterBalancer {
     pub(crate) empty_since: Option<Instant>,
     /// The retry window while the cluster has no endpoint.
     pub(crate) retry: RetryWindow,
+    /// The number of endpoints with the first priority, or `None` if no endpoint needs a tunnel.
+    pub(crate) preferred: Option<usize>,
+}
+
+/// Lower ranks are picked first.
+pub(crate) type EndpointRank = (PeerState, EndpointPriority);
+
+impl ClusterBalancer {
+    pub(crate) fn count_preferred(cluster: &UpstreamCluster) -> Option<usize> {
+        let endpoints = &cluster.endpoints;
+        let has_tunnel =
+            endpoints.iter().any(|it| matches!(it.address, EndpointAddress::Tunnel(_)));
+        has_tunnel.then(|| endpoints.partition_point(|it| it.priority == endpoints[0].priority))
+    }
+
+    pub(crate) fn rank(&self, cluster: &UpstreamCluster, index: usize) -> EndpointRank {
+        let state = self.pools[index].connector.peer_state().unwrap_or(PeerState::Up);
+        (state, cluster.endpoints[index].priority)
+    }
+
+    /// Picks round-robin. Across nodes, prefers the endpoints that were not `tried`, by rank.
+    pub(crate) fn pick(
+        &self,
+        cluster: &UpstreamCluster,
+        tried: &[usize],
+    ) -> Result<usize, ErrorCause> {
+        let cursor = self.cursor.fetch_add(1, Ordering::Relaxed);
+        let Some(preferred) = self.preferred else { return cluster.pick(cursor) };
+        let order = |index| (tried.contains(&index), self.rank(cluster, index));
+        let next = cursor % preferred;
+        if matches!(order(next), (false, (PeerState::Up, _))) {
+            return Ok(next);
+        }
+        Ok(pick_lowest(self.pools.len(), cursor / preferred, order).unwrap_or(next))
+    }
 }
 
 pub(crate) struct PickedEndpoint<'a> {
@@ -39,9 +75,11 @@ impl PickedEndpoint<'_> {
 
     /// Calls the failure callback, unless the endpoint is withdrawn and therefore expected to exit.
     pub(crate) fn report_failure(&self) {
-        if let Some(callback) = self.pool.failure_callback() {
+        if let Some(address) = self.pool.direct_address()
+            && let Some(callback) = self.pool.failure_callback()
+        {
             let (service, instance) = (&*self.cluster.service, self.instance);
-            callback.call(FailedConnection { service, instance, address: self.pool.address() });
+            callback.call(FailedConnection { service, instance, address });
         }
     }
 

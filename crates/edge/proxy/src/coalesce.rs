@@ -36,18 +36,18 @@ pub(crate) fn poll_write_coalesced(
     socket.poll_write(cx, &joined[..end])
 }
 
-/// An upstream connection that coalesces writes and ignores write errors.
+/// An upstream connection that ignores write errors.
 ///
 /// A service may respond and close before reading the whole request, often with "too large".
 /// Further writes then fail although the response is ready to read. This stream discards them, so
 /// that the read side decides the outcome.
-pub(crate) struct UpstreamSocket {
-    socket: TcpStream,
+pub(crate) struct UpstreamSocket<S> {
+    socket: S,
     write_failed: bool,
 }
 
-impl UpstreamSocket {
-    pub(crate) fn new(socket: TcpStream) -> Self {
+impl<S> UpstreamSocket<S> {
+    pub(crate) fn new(socket: S) -> Self {
         Self { socket, write_failed: false }
     }
 
@@ -66,7 +66,7 @@ impl UpstreamSocket {
     }
 }
 
-impl AsyncRead for UpstreamSocket {
+impl<S: AsyncRead + Unpin> AsyncRead for UpstreamSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -83,7 +83,7 @@ impl AsyncRead for UpstreamSocket {
     }
 }
 
-impl AsyncWrite for UpstreamSocket {
+impl<S: AsyncWrite + Unpin> AsyncWrite for UpstreamSocket<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -105,7 +105,7 @@ impl AsyncWrite for UpstreamSocket {
         if self.write_failed {
             return Poll::Ready(Ok(len));
         }
-        let result = poll_write_coalesced(&mut self.socket, cx, bufs);
+        let result = Pin::new(&mut self.socket).poll_write_vectored(cx, bufs);
         self.ignore_write_error(result, len)
     }
 
@@ -114,7 +114,10 @@ impl AsyncWrite for UpstreamSocket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
+        if !self.write_failed {
+            self.write_failed = ready!(Pin::new(&mut self.socket).poll_flush(cx)).is_err();
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

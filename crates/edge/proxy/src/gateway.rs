@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_controller::RangeWatcher;
+use synod_nodes::NodeRecord;
 use synod_registry::{AddressKey, StableAddress};
 use synod_store::{Error as StoreError, KeyRange, Revision, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
@@ -43,7 +44,8 @@ use self::revision_publisher::RevisionPublisher;
 pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
 use crate::{
-    GatewayCredentials, ListenerStats, Proxy, ProxyBindError, ProxyOptions, RequestSpan, RouteStats,
+    GatewayCredentials, ListenerStats, NodeTunnels, Proxy, ProxyBindError, ProxyOptions,
+    RequestSpan, RouteStats, TUNNEL_LISTENER, TunnelStats, UPLINK_LISTENER,
 };
 
 const SYNC_TASK: TaskKind = TaskKind::long_running("gateway");
@@ -77,6 +79,8 @@ pub enum GatewayStartError {
     Bind(#[from] ProxyBindError),
     #[error("the gateway cannot read the store")]
     Store(#[from] StoreError),
+    #[error("the gateway cannot accept tunnels")]
+    Tunnel(#[source] io::Error),
 }
 
 /// An object that the gateway could not apply.
@@ -134,6 +138,9 @@ impl Gateway {
         let mut mirror = StoreMirror::new(&store, &options.node);
         mirror.apply(&watcher.try_next().await?);
         let public_listeners = options.proxy.public_listeners.clone();
+        if let Some(tunnels) = &options.proxy.tunnels {
+            tunnels.set_table(mirror.tunnel_table());
+        }
         let proxy = Proxy::start([], compile(&mirror).config, options.proxy, &tasks)?;
         let address =
             match inherited.remove(GATEWAY) {
@@ -143,6 +150,11 @@ impl Gateway {
                 None => proxy.listen(GATEWAY, options.address)?,
             };
         let public_ports = PublicPorts::open(&proxy, public_listeners, &mut inherited)?;
+        for name in [TUNNEL_LISTENER, UPLINK_LISTENER] {
+            if let Some(socket) = inherited.remove(name).filter(|_| proxy.tunnels().is_some()) {
+                proxy.accept_on(name, socket).map_err(GatewayStartError::Tunnel)?;
+            }
+        }
         let proxy = Arc::new(proxy);
         let routed = Arc::new(watch::Sender::new(Revision::ZERO));
         let applied = Arc::new(watch::Sender::new(Revision::ZERO));
@@ -244,6 +256,12 @@ impl Gateway {
         self.proxy.listener_stats()
     }
 
+    /// See [`NodeTunnels::stats`]. Returns `None` outside a cluster.
+    #[must_use]
+    pub fn tunnel_stats(&self) -> Option<Vec<TunnelStats>> {
+        self.proxy.tunnels().map(NodeTunnels::stats)
+    }
+
     /// Returns and resets the request statistics and spans.
     #[must_use]
     pub fn take_traffic(&self) -> (Vec<RouteStats>, Vec<RequestSpan>) {
@@ -308,6 +326,9 @@ impl GatewaySync {
 
     /// Applies the mirror's state to the proxy, and queues its revision for publication.
     async fn apply(&mut self) -> Result<(), StoreError> {
+        if let Some(tunnels) = self.proxy.tunnels() {
+            tunnels.set_table(self.mirror.tunnel_table());
+        }
         let compiled = compile(&self.mirror);
         let mut rejected = compiled.rejected;
         self.public_ports.set_routes(&self.proxy, &compiled.config);
@@ -330,6 +351,7 @@ impl GatewaySync {
                 rejected.push(RejectedObject { object: key.to_string(), reason });
             }
         }
+        self.offer_routes();
         self.replace_rejected(rejected);
         let listeners = self.proxy.addresses();
         self.listeners.send_if_modified(|current| {
@@ -339,6 +361,15 @@ impl GatewaySync {
         });
         self.revisions.set_routed(self.mirror.revision());
         Ok(())
+    }
+
+    /// Lets other nodes reach the routes' stable listeners, if this node is a gateway.
+    fn offer_routes(&self) {
+        let Some(tunnels) = self.proxy.tunnels() else { return };
+        let is_gateway = self.mirror.own_record().is_some_and(NodeRecord::is_gateway);
+        let bound = self.bound_addresses.iter();
+        let routes = bound.filter(|(key, _)| is_gateway && matches!(key, AddressKey::Route { .. }));
+        tunnels.routes.store(Arc::new(routes.map(|(key, at)| (key.to_string(), *at)).collect()));
     }
 
     async fn close_stale_listeners(

@@ -21,6 +21,7 @@ mod balancer;
 mod client_stream;
 mod coalesce;
 mod connection_limit;
+mod connector;
 mod counters;
 mod credentials;
 mod deadline;
@@ -41,6 +42,7 @@ mod index_page;
 mod inspected_stream;
 mod interim;
 mod link;
+mod node_tunnel;
 mod options;
 mod outbound;
 mod plane;
@@ -73,6 +75,7 @@ mod traffic;
 mod trailer_writer;
 mod truncation;
 mod tunnel;
+mod tunnel_server;
 mod withdrawal;
 
 pub use counters::{ListenerCounters, ListenerStats};
@@ -81,6 +84,7 @@ pub use failed_connection::{FailedConnection, OnFailedConnection};
 pub use gateway::{
     Gateway, GatewayOptions, GatewayRoutes, GatewayStartError, InheritedListeners, RejectedObject,
 };
+pub use node_tunnel::{NodeTunnels, TUNNEL_LISTENER, TunnelSetup, TunnelStats, UPLINK_LISTENER};
 pub use options::ProxyOptions;
 pub use plane::{
     ControlConnection, ControlSocket, CredentialPublisher, DaemonLiveness, DaemonRestarter,

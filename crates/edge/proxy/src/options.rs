@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_routing::{HeadLimits, TrustedProxies};
 
-use crate::{GatewayCredentials, OnFailedConnection, PublicListeners};
+use crate::{GatewayCredentials, NodeTunnels, OnFailedConnection, PublicListeners};
 
 /// The limits and timeouts of a proxy.
 #[derive(Clone, Debug)]
@@ -58,6 +58,8 @@ pub struct ProxyOptions {
     /// The initial credentials. [`Proxy::set_credentials`](crate::Proxy::set_credentials) replaces
     /// them.
     pub credentials: Arc<GatewayCredentials>,
+    /// Set on the nodes of a cluster.
+    pub tunnels: Option<Arc<NodeTunnels>>,
     /// The RNG seed for weighted routing. `None` picks a random seed.
     pub seed: Option<u64>,
 }
@@ -85,6 +87,7 @@ impl Default for ProxyOptions {
             per_address_max: 256,
             on_failed_connection: None,
             credentials: Arc::default(),
+            tunnels: None,
             seed: None,
         }
     }

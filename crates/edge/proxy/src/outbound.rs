@@ -174,9 +174,9 @@ impl<'a> OutboundRequest<'a> {
             self.call = Some(call);
             return result;
         }
-        let mut endpoints_left = route.endpoints_max();
+        let (mut endpoints_left, mut tried) = (route.endpoints_max(), Vec::new());
         loop {
-            let endpoint = route.pick()?;
+            let endpoint = route.pick(&tried)?;
             self.state.attempts.endpoint = Some(endpoint.index);
             waiter.wait_for_turn().await;
             let attempt_error = match endpoint.pool.lease(self.reuse, self.share).await {
@@ -197,6 +197,7 @@ impl<'a> OutboundRequest<'a> {
                             // connection would fail too.
                             self.reuse = ReusePolicy::New;
                             if may_retry {
+                                tried.push(endpoint.index);
                                 continue;
                             }
                             attempt_error
@@ -207,6 +208,7 @@ impl<'a> OutboundRequest<'a> {
                 Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
             };
             tracing::debug!(cause = %attempt_error.cause, "skipping endpoint");
+            tried.push(endpoint.index);
             endpoints_left = endpoints_left.saturating_sub(1);
             if endpoints_left == 0 || endpoint.pool.in_flight().is_closed() {
                 return Err(attempt_error);

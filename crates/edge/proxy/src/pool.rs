@@ -14,7 +14,6 @@
 
 use std::collections::HashMap;
 use std::net::{self, SocketAddr};
-use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -25,17 +24,17 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use synod_routing::UpstreamProtocol;
+use synod_routing::{EndpointAddress, UpstreamProtocol};
 use synod_task::{TaskKind, Tasks};
-use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::coalesce::UpstreamSocket;
-use crate::descriptors;
+use crate::connector::EndpointConnector;
 use crate::drain_timer::DrainTimer;
 use crate::failed_connection::ReportThrottle;
 use crate::hold::RetryWindow;
 use crate::in_flight::InFlightCounter;
+use crate::node_tunnel::{PeerState, UpstreamStream};
 use crate::request_body::RequestBody;
 use crate::spawner::Http2Spawner;
 use crate::trailer_writer::{TrailerSlot, TrailerWriter};
@@ -45,6 +44,8 @@ use crate::{OnFailedConnection, ProxyOptions};
 const STREAMS_MAX: usize = 100;
 /// Maximum expected delay until an exited endpoint is removed from the configuration.
 const REMOVAL_DELAY_MAX: Duration = Duration::from_secs(1);
+/// The same for an endpoint on another node, which may learn of the change first.
+const REMOTE_DELAY_MAX: Duration = Duration::from_secs(5);
 /// HTTP/2 flow-control windows, which bound the buffering per stream and per connection.
 pub(crate) const STREAM_WINDOW: u32 = 64 * 1024;
 pub(crate) const CONNECTION_WINDOW: u32 = 1024 * 1024;
@@ -53,7 +54,7 @@ const CONNECTION_TASK: TaskKind = TaskKind::transient("proxy-upstream");
 
 /// All endpoint pools, by address and protocol.
 pub(crate) struct UpstreamPool {
-    endpoints: Mutex<HashMap<(SocketAddr, UpstreamProtocol), Weak<EndpointPool>>>,
+    endpoints: Mutex<HashMap<(EndpointAddress, UpstreamProtocol), Weak<EndpointPool>>>,
     options: Arc<ProxyOptions>,
     tasks: Tasks,
 }
@@ -67,18 +68,17 @@ impl UpstreamPool {
     /// Withdrawal is permanent, so an endpoint that returns gets a new pool.
     pub(crate) fn endpoint(
         &self,
-        address: SocketAddr,
+        address: &EndpointAddress,
         protocol: UpstreamProtocol,
     ) -> Arc<EndpointPool> {
         let mut pools = self.endpoints.lock();
-        pools.retain(|_, pool| pool.strong_count() > 0);
-        let entry = pools.entry((address, protocol)).or_default();
+        let entry = pools.entry((address.clone(), protocol)).or_default();
         if let Some(pool) = entry.upgrade().filter(|pool| !pool.in_flight.is_closed()) {
             return pool;
         }
         let requests_max = self.options.upstream_requests_max;
         let pool = Arc::new(EndpointPool {
-            address,
+            connector: EndpointConnector::new(address.clone(), &self.options),
             protocol,
             idle_http1: Mutex::default(),
             http2_connections: tokio::sync::Mutex::default(),
@@ -96,7 +96,7 @@ impl UpstreamPool {
     }
 
     /// Records that the endpoint's instance is about to be stopped.
-    pub(crate) fn mark_draining(&self, address: SocketAddr, protocol: UpstreamProtocol) {
+    pub(crate) fn mark_draining(&self, address: EndpointAddress, protocol: UpstreamProtocol) {
         let pool = self.endpoints.lock().get(&(address, protocol)).and_then(Weak::upgrade);
         if let Some(pool) = pool {
             pool.draining.send_replace(true);
@@ -113,17 +113,19 @@ impl UpstreamPool {
 
     /// Closes connections that were idle for too long.
     pub(crate) fn sweep(&self) {
+        self.endpoints.lock().retain(|_, pool| pool.strong_count() > 0);
         let pools: Vec<_> = self.endpoints.lock().values().filter_map(Weak::upgrade).collect();
         let now = Instant::now();
         for pool in pools {
             pool.idle_http1.lock().retain(|idle| pool.is_fresh(idle, now));
+            pool.close_expired_http2_tunnels();
         }
     }
 }
 
 /// The connections to one endpoint.
 pub(crate) struct EndpointPool {
-    address: SocketAddr,
+    pub(crate) connector: EndpointConnector,
     protocol: UpstreamProtocol,
     idle_http1: Mutex<Vec<IdleHttp1Connection>>,
     http2_connections: tokio::sync::Mutex<Vec<Http2Connection>>,
@@ -150,7 +152,7 @@ struct Http1Connection {
     sender: http1::SendRequest<RequestBody>,
     /// A duplicate of the socket, used to detect a close that the connection's task has not seen
     /// yet.
-    probe: net::TcpStream,
+    probe: Arc<net::TcpStream>,
     trailers: TrailerSlot,
     created_at: Instant,
 }
@@ -209,8 +211,11 @@ impl fmt::Display for CheckoutError {
 }
 
 impl EndpointPool {
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
+    pub(crate) fn direct_address(&self) -> Option<SocketAddr> {
+        match self.connector.address {
+            EndpointAddress::Direct(address) => Some(address),
+            EndpointAddress::Tunnel(_) => None,
+        }
     }
 
     pub(crate) fn protocol(&self) -> UpstreamProtocol {
@@ -225,10 +230,15 @@ impl EndpointPool {
     /// Returns the retry window after a failed connection. A new endpoint may not be listening yet,
     /// and one that has exited is about to leave the configuration.
     pub(crate) fn retry_window(&self) -> RetryWindow {
-        if self.is_new() {
-            RetryWindow::Until((self.created_at + self.options.listen_timeout).into())
-        } else {
-            RetryWindow::Within(REMOVAL_DELAY_MAX)
+        match self.connector.peer_state() {
+            Some(PeerState::Up | PeerState::Suspect) if self.is_new() => {
+                RetryWindow::Within(self.options.listen_timeout)
+            }
+            Some(PeerState::Up | PeerState::Suspect) => RetryWindow::Within(REMOTE_DELAY_MAX),
+            None if self.is_new() => {
+                RetryWindow::Until((self.created_at + self.options.listen_timeout).into())
+            }
+            None | Some(PeerState::Down) => RetryWindow::Within(REMOVAL_DELAY_MAX),
         }
     }
 
@@ -262,7 +272,7 @@ impl EndpointPool {
         Ok(ConnectionLease { transport, guard, _permit: permit, _limited_permit: limited_permit })
     }
 
-    fn track_request(self: &Arc<Self>) -> Option<EndpointGuard> {
+    pub(crate) fn track_request(self: &Arc<Self>) -> Option<EndpointGuard> {
         self.in_flight.try_enter().then(|| EndpointGuard(self.clone()))
     }
 
@@ -273,6 +283,18 @@ impl EndpointPool {
         self.permits.close();
         self.limited_permits.close();
         self.idle_http1.lock().clear();
+        self.close_expired_http2_tunnels();
+    }
+
+    /// The other node waits for these tunnels before it stops an instance or an old data plane.
+    /// Their open streams continue.
+    fn close_expired_http2_tunnels(&self) {
+        if self.direct_address().is_none()
+            && let Ok(mut connections) = self.http2_connections.try_lock()
+        {
+            let is_open = !self.in_flight.is_closed();
+            connections.retain(|it| is_open && self.connector.may_reuse(it.created_at));
+        }
     }
 
     pub(crate) fn in_flight(&self) -> &InFlightCounter {
@@ -315,29 +337,34 @@ impl EndpointPool {
 
     fn is_below_max_age(&self, created_at: Instant, now: Instant) -> bool {
         now.duration_since(created_at) < self.options.upstream_age_max
+            && self.connector.may_reuse(created_at)
     }
 
-    async fn connect(&self) -> Result<TcpStream, CheckoutError> {
-        connect(self.address, self.options.connect_timeout).await.map_err(CheckoutError::Connect)
+    async fn connect(&self) -> Result<UpstreamStream, CheckoutError> {
+        self.connector.connect().await.map_err(CheckoutError::Connect)
     }
 
     async fn open_http1(&self) -> Result<Http1Connection, CheckoutError> {
         let socket = self.connect().await?;
-        let probe = socket.as_fd().try_clone_to_owned().map_err(CheckoutError::Connect)?;
-        descriptors::check_unreserved(&probe).map_err(CheckoutError::Connect)?;
+        let probe = socket.socket().map_err(CheckoutError::Connect)?;
         let trailers = TrailerSlot::default();
         let io = TrailerWriter::new(UpstreamSocket::new(socket), trailers.clone());
         let handshake = http1::Builder::new().handshake(TokioIo::new(io)).await;
         let (sender, connection) = handshake.map_err(CheckoutError::Handshake)?;
         // Connection errors reach the pending request, and are irrelevant if there is none.
         self.tasks.spawn(CONNECTION_TASK, async { drop(connection.with_upgrades().await) });
-        Ok(Http1Connection { sender, probe: probe.into(), trailers, created_at: Instant::now() })
+        Ok(Http1Connection { sender, probe, trailers, created_at: Instant::now() })
     }
 
     /// Reserves a stream on an HTTP/2 connection. Holds the lock while connecting, so that a burst
     /// of first requests opens only one connection.
     async fn reserve_http2_stream(&self) -> Result<LeasedTransport, CheckoutError> {
+        let peer_state = self.connector.peer_state();
         let mut connections = self.http2_connections.lock().await;
+        if self.connector.peer_state() > peer_state {
+            // The node fell silent during the previous request's attempt.
+            return Err(CheckoutError::Connect(io::ErrorKind::TimedOut.into()));
+        }
         let now = Instant::now();
         connections.retain(|http2_connection| {
             let is_used = http2_connection.load.streams.load(Ordering::Relaxed) > 0;
@@ -372,27 +399,6 @@ impl EndpointPool {
     }
 }
 
-/// Opens a connection with `TCP_NODELAY`.
-pub(crate) async fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Check before connecting, because many connects may be pending at once.
-    descriptors::check_unreserved(&socket)?;
-    let connection = async move {
-        if !synod_netns::is_virtual(address.ip()) {
-            return socket.connect(address).await;
-        }
-        drop(socket);
-        // Boxed to keep the future small for other endpoints.
-        Box::pin(synod_netns::connect(address)).await
-    };
-    let socket = tokio::time::timeout(timeout, connection).await;
-    let socket = socket.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {timeout:?}"))
-    })??;
-    socket.set_nodelay(true)?;
-    Ok(socket)
-}
-
 impl Http1Connection {
     /// Returns whether the socket has no pending EOF, error or unexpected data.
     fn is_reusable(&self) -> bool {
@@ -418,7 +424,7 @@ impl Drop for Http2StreamGuard {
 }
 
 /// Counts as one of an endpoint's requests until it is dropped.
-struct EndpointGuard(Arc<EndpointPool>);
+pub(crate) struct EndpointGuard(Arc<EndpointPool>);
 
 impl Drop for EndpointGuard {
     fn drop(&mut self) {

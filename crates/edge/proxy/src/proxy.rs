@@ -16,6 +16,7 @@ use thiserror::Error as ThisError;
 use tokio::net::TcpListener;
 
 use crate::connection_limit::PublicConnectionLimit;
+use crate::credentials::NOT_A_GATEWAY;
 use crate::descriptors;
 use crate::downstream::ListenerContext;
 use crate::hold::HoldQueue;
@@ -27,8 +28,8 @@ use crate::spans::SpanRecorder;
 use crate::tls::TlsTerminator;
 use crate::traffic::TrafficCounters;
 use crate::{
-    GatewayCredentials, ListenerCounters, ListenerStats, ProxyOptions, PublicListener, RequestSpan,
-    RouteStats, Withdrawal,
+    GatewayCredentials, ListenerCounters, ListenerStats, NodeTunnels, ProxyOptions, PublicListener,
+    RequestSpan, RouteStats, Withdrawal,
 };
 
 const ACCEPT_TASK: TaskKind = TaskKind::long_running("proxy-accept").graceful();
@@ -163,7 +164,9 @@ impl Proxy {
     /// Returns the full name and the error of each route whose policies did not compile.
     pub(crate) fn policy_errors(&self) -> Vec<(String, String)> {
         let snapshot = self.state.snapshot.load();
-        let errors = snapshot.config.routes().iter().filter_map(|route| {
+        let routes = snapshot.config.routes().iter();
+        let served = routes.filter(|route| route.unavailable.as_deref() != Some(NOT_A_GATEWAY));
+        let errors = served.filter_map(|route| {
             let chain = snapshot.routes.get(route.index).chain.as_ref()?;
             let error = chain.as_ref().map_or_else(Some, |chain| chain.auth_error())?;
             Some((route.full_name(), error.clone()))
@@ -190,11 +193,15 @@ impl Proxy {
         self.state.snapshot.store(snapshot.clone());
         self.state.hold_queue.notify_config_change(snapshot.generation);
         for cluster in snapshot.config.clusters() {
-            for &address in &cluster.draining {
-                self.state.pool.mark_draining(address, cluster.protocol);
+            for address in &cluster.draining {
+                self.state.pool.mark_draining(address.clone(), cluster.protocol);
             }
         }
         Withdrawal::new(previous.removed_in(&snapshot), self.state.options.drain_timeout)
+    }
+
+    pub(crate) fn tunnels(&self) -> Option<&NodeTunnels> {
+        self.state.options.tunnels.as_deref()
     }
 
     /// Returns the store revision of the current configuration.

@@ -4,12 +4,11 @@ mod attempt;
 mod call;
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use synod_policy::{HealthBalancer, RetryBudget};
-use synod_routing::{ClusterIndex, RoutingConfig, UpstreamCluster};
+use synod_routing::{ClusterIndex, EndpointAddress, RoutingConfig, UpstreamCluster};
 use synod_spec::Resilience;
 use tokio::time::Instant;
 
@@ -28,7 +27,7 @@ pub(crate) struct ResilienceTable {
 pub(crate) struct ResilienceState {
     pub(crate) settings: Resilience,
     epoch: Instant,
-    balancer: Mutex<HealthBalancer>,
+    balancer: Mutex<HealthBalancer<EndpointAddress>>,
     budget: Mutex<RetryBudget>,
 }
 
@@ -94,6 +93,6 @@ impl ResilienceState {
     }
 }
 
-fn addresses(cluster: &UpstreamCluster) -> Vec<SocketAddr> {
-    cluster.endpoints.iter().map(|endpoint| endpoint.address).collect()
+fn addresses(cluster: &UpstreamCluster) -> Vec<EndpointAddress> {
+    cluster.endpoints.iter().map(|endpoint| endpoint.address.clone()).collect()
 }

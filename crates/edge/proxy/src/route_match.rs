@@ -116,8 +116,8 @@ impl RouteMatch {
     }
 
     /// Picks the next endpoint, round-robin.
-    pub(crate) fn pick(&self) -> Result<PickedEndpoint<'_>, AttemptError> {
-        self.snapshot.pick(self.cluster)
+    pub(crate) fn pick(&self, tried: &[usize]) -> Result<PickedEndpoint<'_>, AttemptError> {
+        self.snapshot.pick(self.cluster, tried)
     }
 
     pub(crate) fn service(&self) -> &str {

@@ -30,7 +30,7 @@ use crate::reusable_timer::ReusableTimer;
 use crate::spawner::Http2Spawner;
 use crate::tls::TlsSession;
 use crate::trailer_writer::TrailerWriter;
-use crate::{public, tunnel};
+use crate::{TUNNEL_LISTENER, UPLINK_LISTENER, public, tunnel, tunnel_server};
 
 /// The HTTP/2 client connection preface (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -47,6 +47,9 @@ pub(crate) async fn serve(context: ListenerContext, socket: TcpStream) {
     let _gauge = context.counters.track_connection();
     // If this fails, the socket is about to fail anyway.
     let _ = socket.set_nodelay(true);
+    if matches!(&*context.listener, TUNNEL_LISTENER | UPLINK_LISTENER) {
+        return Box::pin(tunnel_server::serve(&context, socket)).await;
+    }
     let Ok(mut peer) = socket.peer_addr().map(|peer| peer.ip().to_canonical()) else { return };
     let deadline = Instant::now() + context.proxy.options.head_timeout;
     let (mut socket, tls) = match open(&context, socket, &mut peer, deadline).await {

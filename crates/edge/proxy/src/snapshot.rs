@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 
 use synod_routing::{
     ClusterIndex, HttpRoute, ListenerConfig, RouteError, RouteRequest, RoutingConfig,
@@ -11,7 +11,7 @@ use synod_routing::{
 use tokio::time::Instant;
 
 use crate::GatewayCredentials;
-use crate::balancer::{ClusterBalancer, PickedEndpoint};
+use crate::balancer::{ClusterBalancer, EndpointRank, PickedEndpoint};
 use crate::hold::{AttemptError, RetryWindow};
 use crate::pool::{EndpointPool, UpstreamPool};
 use crate::resilience::ResilienceTable;
@@ -39,17 +39,17 @@ impl ConfigSnapshot {
         traffic: &TrafficCounters,
         initial_cursor: usize,
     ) -> Self {
-        let balancer = |cluster: &UpstreamCluster| {
+        let balancer = |(index, cluster): (usize, &UpstreamCluster)| {
             let empty_since = match cluster.endpoints.is_empty() {
                 true => previous.and_then(|previous| previous.empty_since(&cluster.service)),
                 false => None,
             };
+            let unchanged = previous.and_then(|previous| previous.unchanged_pools(index, cluster));
+            let pools =
+                cluster.endpoints.iter().map(|it| pool.endpoint(&it.address, cluster.protocol));
             ClusterBalancer {
-                pools: cluster
-                    .endpoints
-                    .iter()
-                    .map(|endpoint| pool.endpoint(endpoint.address, cluster.protocol))
-                    .collect(),
+                pools: unchanged.unwrap_or_else(|| pools.collect()),
+                preferred: ClusterBalancer::count_preferred(cluster),
                 cursor: AtomicUsize::new(initial_cursor),
                 empty_since,
                 retry: match empty_since {
@@ -60,7 +60,7 @@ impl ConfigSnapshot {
                 },
             }
         };
-        let balancers = config.clusters().iter().map(balancer).collect();
+        let balancers = config.clusters().iter().enumerate().map(balancer).collect();
         Self {
             resilience: ResilienceTable::new(&config, previous.map(|it| &it.resilience)),
             routes: RouteRuntimes::new(
@@ -74,6 +74,17 @@ impl ConfigSnapshot {
             generation: previous.map_or(0, |previous| previous.generation + 1),
             balancers,
         }
+    }
+
+    /// Returns the pools of the cluster at `index`, if `newer` has the same endpoints.
+    fn unchanged_pools(
+        &self,
+        index: usize,
+        newer: &UpstreamCluster,
+    ) -> Option<Vec<Arc<EndpointPool>>> {
+        let cluster = self.config.clusters().get(index)?;
+        let is_same = cluster.protocol == newer.protocol && cluster.endpoints == newer.endpoints;
+        is_same.then(|| self.balancers[index].pools.clone())
     }
 
     /// Returns the time since which `service` has had no endpoint, given that the next snapshot has
@@ -97,12 +108,31 @@ impl ConfigSnapshot {
     }
 
     /// Picks the cluster's next endpoint, round-robin.
-    pub(crate) fn pick(&self, id: ClusterIndex) -> Result<PickedEndpoint<'_>, AttemptError> {
+    pub(crate) fn pick(
+        &self,
+        id: ClusterIndex,
+        tried: &[usize],
+    ) -> Result<PickedEndpoint<'_>, AttemptError> {
         let cluster = self.config.cluster(id);
         let balancer = &self.balancers[id.0];
-        let picked = cluster.pick(balancer.cursor.fetch_add(1, Ordering::Relaxed));
+        let picked = balancer.pick(cluster, tried);
         let index = picked.map_err(|cause| AttemptError { cause, retry: balancer.retry })?;
         Ok(self.endpoint(id, index))
+    }
+
+    pub(crate) fn ranks(&self, id: ClusterIndex) -> Vec<EndpointRank> {
+        let (cluster, balancer) = (self.config.cluster(id), &self.balancers[id.0]);
+        (0..balancer.pools.len()).map(|index| balancer.rank(cluster, index)).collect()
+    }
+
+    /// Returns an instance's endpoint for each port of its service.
+    pub(crate) fn endpoints_of(&self, service: &str, instance: &str) -> Vec<PickedEndpoint<'_>> {
+        let clusters = self.config.clusters().iter().enumerate();
+        let endpoints = clusters.filter(|(_, it)| it.service == service).filter_map(|(id, it)| {
+            let index = it.endpoints.iter().position(|it| it.instance == instance)?;
+            Some(self.endpoint(ClusterIndex(id), index))
+        });
+        endpoints.collect()
     }
 
     pub(crate) fn endpoint(&self, id: ClusterIndex, index: usize) -> PickedEndpoint<'_> {

@@ -9,10 +9,9 @@ use synod_task::{TaskKind, Tasks};
 use tokio::io::{Interest, Ready, copy_bidirectional};
 use tokio::net::TcpStream;
 
-use crate::ProxyOptions;
 use crate::downstream::ListenerContext;
 use crate::hold::{AttemptError, HoldWaiter};
-use crate::pool::connect;
+use crate::node_tunnel::UpstreamStream;
 use crate::snapshot::ConfigSnapshot;
 
 const TUNNEL_TASK: TaskKind = TaskKind::transient("proxy-tunnel");
@@ -39,14 +38,18 @@ pub(crate) fn spawn(
 /// response.
 pub(crate) async fn relay(context: &ListenerContext, client: &mut TcpStream, peer: IpAddr) {
     let Some(mut endpoint) = connect_any(context, client, peer).await else { return };
-    let _ = copy_bidirectional(client, &mut endpoint).await;
+    let is_broken = copy_bidirectional(client, &mut endpoint).await.is_err();
+    if is_broken && matches!(endpoint, UpstreamStream::Tunnel(..)) {
+        // Truncated data must not look complete.
+        synod_sys::socket::reset_on_close(&*client);
+    }
 }
 
 async fn connect_any(
     context: &ListenerContext,
     client: &TcpStream,
     peer: IpAddr,
-) -> Option<TcpStream> {
+) -> Option<UpstreamStream> {
     let proxy = &context.proxy;
     let mut waiter = proxy.hold_queue.waiter(&context.tasks);
     waiter.is_public = context.public.is_some();
@@ -60,11 +63,10 @@ async fn connect_any(
             tracing::debug!(%peer, "the route does not allow the client's address");
             return None;
         }
-        let AttemptError { cause, retry } =
-            match try_endpoints(&snapshot, cluster, &proxy.options, &waiter).await {
-                Ok(endpoint) => return Some(endpoint),
-                Err(error) => error,
-            };
+        let AttemptError { cause, retry } = match try_endpoints(&snapshot, cluster, &waiter).await {
+            Ok(endpoint) => return Some(endpoint),
+            Err(error) => error,
+        };
         if !waiter.wait_for_retry(snapshot.generation, retry).await {
             tracing::debug!(%cause, "no endpoint for a connection");
             return None;
@@ -94,20 +96,19 @@ async fn has_disconnected(client: &TcpStream) -> bool {
 async fn try_endpoints(
     snapshot: &ConfigSnapshot,
     cluster: ClusterIndex,
-    options: &ProxyOptions,
     waiter: &HoldWaiter<'_>,
-) -> Result<TcpStream, AttemptError> {
-    let mut remaining = snapshot.config.cluster(cluster).endpoints.len();
+) -> Result<UpstreamStream, AttemptError> {
+    let mut tried = Vec::new();
     loop {
-        let picked = snapshot.pick(cluster)?;
+        let picked = snapshot.pick(cluster, &tried)?;
         waiter.wait_for_turn().await;
-        let error = match connect(picked.pool.address(), options.connect_timeout).await {
+        let error = match picked.pool.connector.connect().await {
             Ok(endpoint) => return Ok(endpoint),
             Err(error) => error,
         };
         tracing::debug!(instance = picked.instance, %error, "skipping endpoint");
-        remaining = remaining.saturating_sub(1);
-        if remaining == 0 {
+        tried.push(picked.index);
+        if tried.len() >= picked.cluster.endpoints.len() {
             return Err(picked.connect_failed(error.to_string()));
         }
     }

@@ -14,10 +14,11 @@ mod pool;
 mod status_probe;
 mod stream;
 mod url;
+mod written_body;
 
 pub use body::{ClientBody, ReadBodyError, read_body};
 pub use connection::{HttpConnection, send_once};
 pub use pool::{ConnectionPool, SendError};
 pub use status_probe::{ProbeError, StatusProbe};
 pub use stream::{ByteStream, connect_tls};
-pub use url::{OriginClient, send_to_url, system_ca_bundle, system_tls_config};
+pub use url::{OriginClient, connect_tcp, send_to_url, system_ca_bundle, system_tls_config};

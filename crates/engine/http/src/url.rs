@@ -66,8 +66,10 @@ pub fn system_tls_config() -> io::Result<Arc<ClientConfig>> {
     Ok(CONFIG.get_or_init(|| config).clone())
 }
 
+/// Connects to a host name or an IP address.
+///
 /// A confined process cannot read the resolver's files, so its broker resolves names.
-async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+pub async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let Some(broker) = Broker::current().filter(|_| host.parse::<std::net::IpAddr>().is_err())
     else {
         return TcpStream::connect((host, port)).await;

@@ -135,7 +135,7 @@ mod tests {
             hostname: "host-1".into(),
             hosts: [].into(),
         };
-        (NetworkTable { services, loopback_ports: [20_000].into() }, caller)
+        (NetworkTable { services, loopback_ports: [20_000].into(), remote: [].into() }, caller)
     }
 
     #[test]

@@ -37,10 +37,22 @@ pub fn set_data_dir(data_dir: &Path) {
 /// # Errors
 /// Fails with `ConnectionRefused` if no container has the virtual address.
 pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    let target = match address {
-        SocketAddr::V4(target) if is_virtual(address.ip()) => target,
-        _ => return TcpStream::connect(address).await,
-    };
+    match address {
+        SocketAddr::V4(target) if is_virtual(address.ip()) => {
+            connect_as(HOST_ADDRESS, target).await
+        }
+        _ => TcpStream::connect(address).await,
+    }
+}
+
+/// Connects to a container from `caller`.
+///
+/// # Errors
+/// Also fails unless `caller` is a virtual address, because programs trust loopback.
+pub async fn connect_as(caller: Ipv4Addr, target: SocketAddrV4) -> io::Result<TcpStream> {
+    if !is_virtual(caller.into()) {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
     let socket = match (Broker::current(), DATA_DIR.get()) {
         (Some(broker), _) => {
             let request = move || broker.request(BROKER_VERB, &target.ip().to_string());
@@ -49,7 +61,7 @@ pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         (None, Some(data_dir)) => socket_in(data_dir, *target.ip()).await,
         (None, None) => to_socket(None),
     };
-    connect_from(socket?, HOST_ADDRESS, target).await
+    connect_from(socket?, caller, target).await
 }
 
 /// Blocks to get a socket in the namespace of `instance`. Returns `None` if it does not run.

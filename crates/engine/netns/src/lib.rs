@@ -16,11 +16,13 @@ mod spec;
 mod splice;
 mod syn_queue;
 mod table;
+mod uplink;
 
 pub use address::{HOST_ADDRESS, INSTANCE_ADDRESSES, SERVICE_ADDRESSES, is_virtual, remove_socket};
-pub use dial::{BROKER_VERB, connect, set_data_dir, socket_for_broker};
+pub use dial::{BROKER_VERB, connect, connect_as, set_data_dir, socket_for_broker};
 pub use dns::resolv_conf;
 pub use namespace::{check_support, find_iptables};
 pub use network::Network;
 pub use spec::NetworkSpec;
 pub use table::{InstanceEntry, NetworkTable, ServiceEntry};
+pub use uplink::{Uplink, UplinkRequest};

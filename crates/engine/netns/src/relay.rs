@@ -20,7 +20,7 @@ use crate::decision::{self, Resolution, Target};
 use crate::namespace::RelaySockets;
 use crate::syn_queue::{Syn, SynQueue, Verdict};
 use crate::table::TableReader;
-use crate::{NetworkSpec, dial, dns, splice};
+use crate::{NetworkSpec, dial, dns, splice, uplink};
 
 /// The most connections that wait for their target. The kernel's queue holds 1,024 packets.
 const CONNECTING_MAX: usize = 1000;
@@ -170,8 +170,29 @@ impl Relay {
             *turn = (*turn + 1) % count;
             instances.rotate_left(*turn);
         }
+        let (remote, local): (Vec<_>, Vec<_>) = {
+            let mut table = self.table.borrow_mut();
+            let remote = &table.current().remote;
+            instances.iter().partition(|instance| remote.contains(instance))
+        };
+        if remote.is_empty() {
+            return self.connect_local(local, to.port()).await;
+        }
+        // Only the data plane knows whether a remote instance should give its turn to a local one.
+        if local.first().is_some_and(|first| *first != instances[0])
+            && let Ok(stream) = uplink::connect(&self.spec, &instances, to.port()).await
+        {
+            return Some(stream);
+        }
+        match self.connect_local(local, to.port()).await {
+            None => uplink::connect(&self.spec, &remote, to.port()).await.ok(),
+            stream => stream,
+        }
+    }
+
+    async fn connect_local(&self, instances: Vec<Ipv4Addr>, port: u16) -> Option<TcpStream> {
         for instance in instances {
-            let target = SocketAddrV4::new(instance, to.port());
+            let target = SocketAddrV4::new(instance, port);
             if let Ok(socket) = dial::socket_in(&self.spec.data_dir, instance).await
                 && let Ok(stream) = dial::connect_from(socket, self.spec.address, target).await
             {

@@ -18,6 +18,9 @@ pub struct NetworkTable {
     pub services: Vec<ServiceEntry>,
     /// The host's loopback ports that containers reach under the same address.
     pub loopback_ports: BTreeSet<u16>,
+    /// The addresses of the instances that run on other nodes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub remote: BTreeSet<Ipv4Addr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

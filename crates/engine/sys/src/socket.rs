@@ -75,6 +75,17 @@ pub fn keep_alive(connection: impl AsFd, idle: Duration) -> io::Result<()> {
     sockopt::set_tcp_keepintvl(connection, (idle / 3).max(second)).map_err(io::Error::from)
 }
 
+/// Makes the TCP connection discard its unsent data and send a reset when it is closed.
+pub fn reset_on_close(connection: impl AsFd) {
+    let _ = rustix::net::sockopt::set_socket_linger(connection, Some(Duration::ZERO));
+}
+
+/// Like [`reset_on_close`], but also ends the reads and writes on all duplicates of the socket.
+pub fn abort(connection: impl AsFd) {
+    reset_on_close(&connection);
+    let _ = rustix::net::shutdown(connection, rustix::net::Shutdown::Both);
+}
+
 /// Returns a Unix socket address in the abstract namespace.
 ///
 /// # Errors

@@ -32,7 +32,7 @@ use crate::gateway_port::PortChoice;
 use crate::gateway_store::GatewayStore;
 use crate::options::DaemonOptions;
 use crate::store_handle::StoreHandle;
-use crate::{app_server, public_settings};
+use crate::{app_server, node_store, public_settings, tunnel_ports};
 
 const SUPERVISOR_TASK: TaskKind = TaskKind::transient("data-plane-keeper");
 const CONTROL_TASK: TaskKind = TaskKind::long_running("data-plane").graceful();
@@ -79,6 +79,8 @@ pub struct GatewayExposure {
 
 /// The daemon's handle to its data plane.
 pub struct DataPlaneHandle {
+    /// The store that the data plane reads, which is a cache in a cluster.
+    pub(crate) store: Arc<dyn Store>,
     view: Arc<DataPlaneView>,
     port: u16,
     public_listeners: Vec<String>,
@@ -108,6 +110,7 @@ impl DataPlaneHandle {
     ) -> Result<Self> {
         let dirs = GenerationDirs::new(data_dir)?;
         let tasks = tasks.child();
+        let store = node_store::open(adopted, &tasks).await?;
         let view = credentials.view().clone();
         let mut running = dirs.adopt_newest(&view).await?;
         app_server::bind(data_dir, &view)?;
@@ -118,9 +121,15 @@ impl DataPlaneHandle {
         let (port, port_changed) = listen(data_dir, options, &view)?;
         public_settings::save(data_dir, options)?;
 
-        let dirs = GenerationDirs { is_confined: !public_listeners.is_empty(), ..dirs };
+        let tunnel = adopted.peers.as_ref().map(|peers| {
+            view.update_listeners(|it| tunnel_ports::listen(data_dir, peers.identity(), it))
+        });
+        let tunnel = tunnel.transpose()?;
+
+        let is_confined = !public_listeners.is_empty() || tunnel.is_some();
+        let dirs = GenerationDirs { is_confined, ..dirs };
         let store_socket = store_socket(data_dir);
-        self::store_listener(&store_socket, adopted, credentials, &tasks)
+        self::store_listener(&store_socket, &store, adopted, credentials, &tasks)
             .await?
             .start(metrics, &tasks);
         let setup = DataPlaneSetup {
@@ -130,6 +139,7 @@ impl DataPlaneHandle {
             cluster: adopted.cluster.status().await?.cluster.to_string(),
             trusted_proxies: exposure.trusted_proxies.to_string(),
             public_listeners: public_listeners.clone(),
+            tunnel,
         };
         // After a restore from an older backup, the data plane would wait for a revision that the
         // store does not have, so replace it.
@@ -166,7 +176,7 @@ impl DataPlaneHandle {
             // Wait for the old port, since the user may move the gateway back immediately.
             let _ = timeout(PORT_RELEASE_TIMEOUT, wait_for_free_port(old_address)).await;
         }
-        Ok(Self { view, port, public_listeners, dirs, tasks })
+        Ok(Self { store, view, port, public_listeners, dirs, tasks })
     }
 
     /// Returns the gateway's port.
@@ -451,13 +461,19 @@ pub(crate) fn store_socket(data_dir: &DataDir) -> PathBuf {
 /// Serves the store to the data plane.
 async fn store_listener(
     path: &Path,
+    store: &Arc<dyn Store>,
     store_handle: &StoreHandle,
     credentials: &Arc<CredentialSync>,
     tasks: &Tasks,
 ) -> Result<FrontServer> {
+    let fixed_status = match store_handle.peers {
+        Some(_) => Some(store_handle.cluster.status().await?),
+        None => None,
+    };
     let store = Arc::new(GatewayStore {
-        store: store_handle.store.clone(),
+        store: store.clone(),
         cluster: store_handle.cluster.clone(),
+        fixed_status,
         node: store_handle.node.clone(),
         credentials: credentials.clone(),
         tasks: tasks.clone(),

@@ -10,6 +10,7 @@ pub mod app_server;
 mod components;
 pub mod console;
 pub mod data_plane;
+mod duty;
 mod events;
 mod flight_recorder;
 mod gateway_credentials;
@@ -19,15 +20,22 @@ mod gateway_store;
 pub mod launch;
 mod measurements;
 mod member_tracker;
+mod node_store;
 mod options;
 mod otlp_backend;
+mod programs;
 mod public_settings;
+mod removal;
 pub mod settings;
 mod slow_writes;
+mod standby;
 pub mod store_handle;
+mod telemetry_sink;
 mod timeline;
 mod trusted_proxies;
+mod tunnel_ports;
 mod values;
+mod worker_api;
 
 use std::io::Write;
 use std::process;
@@ -40,8 +48,10 @@ use synod_task::Tasks;
 
 use crate::components::DaemonComponents;
 use crate::launch::{StartupReport, restart_file};
+use crate::standby::{Standby, is_outage};
 use crate::store_handle::StoreHandle;
 pub use options::DaemonOptions;
+pub use removal::is_node_listed;
 
 /// Runs the daemon until shutdown.
 pub fn run(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
@@ -56,7 +66,7 @@ pub fn run(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
             false => StartupReport::Failed { kind: kind_of(error), message },
         });
     }
-    outcome
+    outcome.and_then(|()| synod_enroll::reload::exec_if_requested(data_dir))
 }
 
 fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
@@ -81,36 +91,71 @@ fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
     let control = runtime(1, "synod-control")?;
     synod_task::block_on(&control, async {
         let mut interrupts = Interrupts::new()?;
-        let tasks = Tasks::new();
-        let store_handle = StoreHandle::open(data_dir, options, &tasks).await?;
-        let result = async {
-            let components =
-                DaemonComponents::start(data_dir, options, &store_handle, tasks.clone()).await;
-            let components =
-                components.map_err(|error| store_handle::explain_store_error(data_dir, error))?;
-            // `synod daemon restart` must be able to read the daemon's environment to detect systemd.
-            if withholds_bind && let Err(error) = synod_sys::port::drop_bind_capability() {
-                tracing::warn!(%error, "failed to give up the right to bind privileged ports");
+        let standby = Standby { data_dir, options };
+        loop {
+            let tasks = Tasks::new();
+            let Some(handle) = standby.open_store(&mut interrupts, &tasks).await? else {
+                return Ok(());
+            };
+            let result =
+                run_components(data_dir, options, &handle, &mut interrupts, withholds_bind, &tasks)
+                    .await;
+            let (node, is_cluster) = (handle.node.clone(), handle.peers.is_some());
+            // After a failed start, this also stops the components that did start.
+            tasks.cancel();
+            handle.close().await;
+            match result {
+                Ok(StopCause::Removed) => return standby.run_removed(&node, &mut interrupts).await,
+                Err(error) if is_cluster && is_outage(&error) => {
+                    standby::pause(&error, &tasks).await
+                }
+                result => {
+                    tracing::info!("stopped");
+                    return result.map(drop);
+                }
             }
-            // A daemon that failed to start leaves the restart file unchanged.
-            restart_file::on_start(data_dir, options.detached);
-            announce_ready(options, &components);
-            let result = components.wait_for_shutdown(&mut interrupts, &store_handle).await;
-            if !options.detached {
-                systemd::stopping();
-            }
-            // Remove the restart file before the data plane can notice that the daemon is gone.
-            restart_file::on_shutdown(data_dir);
-            components.stop().await;
-            result
-        };
-        let result = result.await;
-        // After a failed start, this also stops the components that did start.
-        tasks.cancel();
-        store_handle.close().await;
-        tracing::info!("stopped");
-        result
+        }
     })
+}
+
+enum StopCause {
+    Removed,
+    Requested,
+}
+
+async fn run_components(
+    data_dir: &DataDir,
+    options: &DaemonOptions,
+    handle: &StoreHandle,
+    interrupts: &mut Interrupts,
+    withholds_bind: bool,
+    tasks: &Tasks,
+) -> Result<StopCause> {
+    let components = DaemonComponents::start(data_dir, options, handle, tasks.clone()).await;
+    let components =
+        components.map_err(|error| store_handle::explain_store_error(data_dir, error))?;
+    // `synod daemon restart` must be able to read the daemon's environment to detect systemd.
+    if withholds_bind && let Err(error) = synod_sys::port::drop_bind_capability() {
+        tracing::warn!(%error, "failed to give up the right to bind privileged ports");
+    }
+    // A daemon that failed to start leaves the restart file unchanged.
+    restart_file::on_start(data_dir, options.detached);
+    announce_ready(options, &components);
+    let result = tokio::select! {
+        result = components.wait_for_shutdown(interrupts, handle) => result,
+        () = removal::wait(data_dir, handle) => {
+            components.stop().await;
+            return Ok(StopCause::Removed);
+        }
+    };
+    if !options.detached && !synod_enroll::reload::is_requested(data_dir) {
+        systemd::stopping();
+    }
+    // Remove the restart file before the data plane can notice that the daemon is gone.
+    restart_file::on_shutdown(data_dir);
+    node_store::extend_liveness(handle).await;
+    components.stop().await;
+    result.map(|()| StopCause::Requested)
 }
 
 fn announce_ready(options: &DaemonOptions, components: &DaemonComponents) {

@@ -4,6 +4,8 @@
 //! other nodes' records only when their app is gone, because an offline node cannot do so and may
 //! never return.
 //!
+//! In a cluster, a gateway reads and writes only its own records.
+//!
 //! In the first release, all gateways shared one record per address. That record is still read,
 //! since it holds the port that an app was given before the upgrade. For nodes that run or roll
 //! back to that release, it is written if it is missing or holds this node's previous address.
@@ -25,6 +27,7 @@ pub(super) struct GatewayAddressBook {
     shared_records: AddressRecords,
     /// Other nodes' records, by store key. Those nodes may be on this machine and temporarily down.
     other_nodes: BTreeMap<String, StableAddress>,
+    is_own_only: bool,
 }
 
 /// One set of address records, with a cached copy.
@@ -42,12 +45,20 @@ impl GatewayAddressBook {
             own_records: records(AddressStore::for_node(store.clone(), node)),
             shared_records: records(AddressStore::legacy_shared(store.clone())),
             other_nodes: BTreeMap::new(),
+            is_own_only: false,
         }
     }
 
     /// Clears the cache before a full reload.
     pub(super) fn clear(&mut self) {
         self.own_records.cached.clear();
+        self.shared_records.cached.clear();
+        self.other_nodes.clear();
+    }
+
+    /// Forgets the shared records and those of other nodes, and stops writing the former.
+    pub(super) fn keep_own_only(&mut self) {
+        self.is_own_only = true;
         self.shared_records.cached.clear();
         self.other_nodes.clear();
     }
@@ -119,7 +130,7 @@ impl GatewayAddressBook {
         address: StableAddress,
     ) -> Result<(), StoreError> {
         let previous = self.own_address(key);
-        if should_write_shared(self.shared_address(key), previous, address) {
+        if !self.is_own_only && should_write_shared(self.shared_address(key), previous, address) {
             self.shared_records.put(key, address).await?;
         }
         if previous != Some(address) {

@@ -1,5 +1,6 @@
 //! Compiles the store's objects into a routing configuration.
 
+mod gateway_role;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +11,11 @@ use synod_registry::{AddressKey, InstanceHealth, Registration};
 use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, LOOPBACK_LISTENER, ListenerConfig, PUBLIC_LISTENER,
     RouteTable, RouteTarget, RouteTimeout, RoutingConfig, TcpRoute, UnreadyInstance,
-    UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
+    UpstreamCluster, UpstreamProtocol,
 };
 use synod_spec::{App, Port, Protocol as PortProtocol, ROUTE_TIMEOUT, Service};
 
+pub(super) use self::gateway_role::GatewayRole;
 use self::routes::MatchKey;
 use super::RejectedObject;
 use super::mirror::StoreMirror;
@@ -32,7 +34,11 @@ pub(super) struct CompiledConfig {
 
 /// Compiles the mirrored objects. Invalid objects are skipped and listed in the result.
 pub(super) fn compile(mirror: &StoreMirror) -> CompiledConfig {
-    let mut compiler = ConfigCompiler::new(mirror);
+    compile_as(mirror, GatewayRole::of(mirror))
+}
+
+pub(super) fn compile_as(mirror: &StoreMirror, role: GatewayRole) -> CompiledConfig {
+    let mut compiler = ConfigCompiler::new(mirror, role);
     // These come first, so that they win ties.
     compiler.routes.extend(mirror.unreadable_routes.values().flatten().cloned());
     for record in mirror.apps().values() {
@@ -44,6 +50,7 @@ pub(super) fn compile(mirror: &StoreMirror) -> CompiledConfig {
 
 struct ConfigCompiler<'a> {
     mirror: &'a StoreMirror,
+    role: GatewayRole,
     clusters: Vec<UpstreamCluster>,
     /// By app, service and port.
     cluster_ids: BTreeMap<(&'a str, &'a str, &'a str), ClusterIndex>,
@@ -59,9 +66,10 @@ struct ConfigCompiler<'a> {
 }
 
 impl<'a> ConfigCompiler<'a> {
-    fn new(mirror: &'a StoreMirror) -> Self {
+    fn new(mirror: &'a StoreMirror, role: GatewayRole) -> Self {
         Self {
             mirror,
+            role,
             clusters: Vec::new(),
             cluster_ids: BTreeMap::new(),
             listeners: BTreeMap::new(),
@@ -76,9 +84,11 @@ impl<'a> ConfigCompiler<'a> {
 
     fn add_services(&mut self, app: &'a App) {
         for service in app.services.values() {
-            for port in &service.ports {
+            let built = service.ports.iter().map(|it| build_cluster(self.mirror, app, service, it));
+            let clusters =
+                self.mirror.upstreams.get_or_build(&app.name, &service.name, || built.collect());
+            for (port, cluster) in service.ports.iter().zip(clusters) {
                 let id = ClusterIndex(self.clusters.len());
-                let cluster = build_cluster(self.mirror, app, service, port);
                 self.clusters.push(cluster);
                 self.cluster_ids.insert((&app.name, &service.name, &port.name), id);
                 self.add_port_listener(app, service, &port.name, port);
@@ -132,7 +142,11 @@ impl<'a> ConfigCompiler<'a> {
     }
 
     fn finish(mut self) -> CompiledConfig {
-        let public = self.routes.iter().filter(|route| !route.host.is_localhost()).cloned();
+        let public = self
+            .routes
+            .iter()
+            .filter(|route| self.role.is_gateway && !route.host.is_localhost())
+            .cloned();
         let public = ListenerConfig::Http(RouteTable::new(public));
         self.listeners.insert(PUBLIC_LISTENER.to_owned(), public);
         self.listeners.insert(
@@ -189,23 +203,23 @@ fn build_cluster(
     let mut draining = Vec::new();
     let mut serving = BTreeSet::new();
     let mut unreachable = Vec::new();
-    for registration in mirror.registrations(&app.name, &service.name) {
+    for located in mirror.locate(&app.name, service) {
+        let registration = &*located.registration;
         let Some(address) = instance_address(registration, service, port) else { continue };
         if !mirror.can_reach(registration) {
             let Registration { instance, node, .. } = registration;
-            serving.insert(instance.as_str());
+            serving.insert(located.id);
             unreachable.push(format!(
                 "{instance} runs on node {node}, which this gateway cannot reach (use that node's gateway)"
             ));
             continue;
         }
         match registration.health {
-            InstanceHealth::Draining => draining.push(address),
+            InstanceHealth::Draining => draining.push(located.endpoint(address).address),
             InstanceHealth::Failing => {}
             InstanceHealth::Passing => {
-                serving.insert(&*registration.instance);
-                endpoints
-                    .push(UpstreamEndpoint { instance: registration.instance.clone(), address });
+                serving.insert(located.id);
+                endpoints.push(located.endpoint(address));
             }
         }
     }
@@ -266,7 +280,7 @@ fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool
     let mut newest: BTreeMap<u32, &Instance> = BTreeMap::new();
     let instances = mirror.instances(&app.name, &service.name);
     let is_desired = |instance: &&Instance| {
-        instance.slot < job.spec.instances && Some(instance.directory) != job.directories.next
+        job.spec.has_slot(instance.slot) && Some(instance.directory) != job.directories.next
     };
     for instance in instances.filter(is_desired) {
         let entry = newest.entry(instance.slot).or_insert(instance);

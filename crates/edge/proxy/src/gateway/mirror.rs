@@ -1,6 +1,8 @@
 //! An in-memory copy of the store's objects from which the gateway's configuration is compiled.
 
+mod cluster;
 mod unreadable;
+mod upstream_cache;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,11 +10,13 @@ use std::sync::Arc;
 use synod_controller::{RangeUpdate, VersionedRecord};
 use synod_jobs::AppRecord;
 use synod_jobs::keys::{self, ObjectKey};
+use synod_nodes::NodeRecord;
 use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_registry::{AddressKey, Registration, RegistrationKey};
 use synod_routing::HttpRoute;
 use synod_store::{Error, EventKind, KeyValue, Revision, Store};
 
+use self::upstream_cache::UpstreamCache;
 use super::RejectedObject;
 use super::address_book::GatewayAddressBook;
 
@@ -22,6 +26,8 @@ pub(super) struct StoreMirror {
     node: String,
     revision: Revision,
     nodes: BTreeMap<String, Node>,
+    node_records: BTreeMap<String, NodeRecord>,
+    pub(super) upstreams: UpstreamCache,
     apps: BTreeMap<String, AppRecord>,
     jobs: BTreeMap<(String, String), Job>,
     instances: BTreeMap<(String, String), Instance>,
@@ -41,6 +47,8 @@ impl StoreMirror {
             node: node.to_owned(),
             revision: Revision::ZERO,
             nodes: BTreeMap::new(),
+            node_records: BTreeMap::new(),
+            upstreams: UpstreamCache::default(),
             apps: BTreeMap::new(),
             jobs: BTreeMap::new(),
             instances: BTreeMap::new(),
@@ -61,6 +69,9 @@ impl StoreMirror {
         for (kind, kv) in update.changes() {
             is_relevant |= self.apply_change(kv, kind);
         }
+        if self.is_cluster() {
+            self.addresses.keep_own_only();
+        }
         self.revision = update.revision();
         is_relevant
     }
@@ -71,6 +82,8 @@ impl StoreMirror {
             node: _,
             revision: _,
             nodes,
+            node_records,
+            upstreams,
             apps,
             jobs,
             instances,
@@ -81,6 +94,8 @@ impl StoreMirror {
             unreadable_routes,
         } = self;
         nodes.clear();
+        node_records.clear();
+        upstreams.clear();
         apps.clear();
         jobs.clear();
         instances.clear();
@@ -108,8 +123,10 @@ impl StoreMirror {
         app: &'a str,
         service: &'a str,
     ) -> impl Iterator<Item = &'a Instance> {
-        let all = self.instances.values();
-        all.filter(move |instance| instance.app == app && instance.service == service)
+        // An id starts with the service's name and a hyphen, which a dot follows in ASCII.
+        let bound = |separator| (app.to_owned(), format!("{service}{separator}"));
+        let candidates = self.instances.range(bound('-')..bound('.')).map(|(_, instance)| instance);
+        candidates.filter(move |instance| instance.service == service)
     }
 
     pub(super) fn status(&self, app: &str, instance: &str) -> Option<&InstanceStatus> {
@@ -131,6 +148,9 @@ impl StoreMirror {
     /// Returns whether this node can reach the instance's address. Another machine's loopback
     /// address would reach an unrelated local process.
     pub(super) fn can_reach(&self, instance: &Registration) -> bool {
+        if self.is_cluster() {
+            return true;
+        }
         if synod_netns::is_virtual(instance.address) {
             return instance.node == self.node;
         }
@@ -180,7 +200,12 @@ impl StoreMirror {
         let is_put = kind == EventKind::Put;
         let result = if let Some(key) = Registration::parse_key(&store_key) {
             let value = is_put.then(|| Registration::decode(&key, &kv.value));
+            self.upstreams.remove_service(&key.app, &key.service);
             set(&mut self.registrations, key, value)
+        } else if let Some(name) = NodeRecord::parse_key(&store_key) {
+            let value = is_put.then(|| NodeRecord::decode(&name, &kv.value));
+            self.upstreams.clear();
+            set(&mut self.node_records, name, value)
         } else if let Some(applied) = self.addresses.apply(&store_key, is_put.then_some(&*kv.value))
         {
             if applied == Ok(false) && !self.unreadable.contains_key(&store_key) {
@@ -190,6 +215,7 @@ impl StoreMirror {
         } else {
             match ObjectKey::parse(&kv.key) {
                 Some(ObjectKey::App { app }) => {
+                    self.upstreams.clear();
                     let value = is_put.then(|| decode_app(app, kv));
                     self.unreadable_routes.remove(app);
                     if matches!(value, Some(Err(_))) {
@@ -199,15 +225,19 @@ impl StoreMirror {
                     set(&mut self.apps, app.to_owned(), value)
                 }
                 Some(ObjectKey::Instance { app, id }) => {
+                    self.upstreams.remove_instance(app, id);
                     set(&mut self.instances, pair(app, id), is_put.then(|| decode(kv)))
                 }
                 Some(ObjectKey::Job { app, service }) => {
+                    self.upstreams.remove_service(app, service);
                     set(&mut self.jobs, pair(app, service), is_put.then(|| decode(kv)))
                 }
                 Some(ObjectKey::Status { app, id }) => {
+                    self.upstreams.remove_instance(app, id);
                     set(&mut self.statuses, pair(app, id), is_put.then(|| decode(kv)))
                 }
                 Some(ObjectKey::Node { node }) => {
+                    self.upstreams.clear();
                     set(&mut self.nodes, node.to_owned(), is_put.then(|| decode(kv)))
                 }
                 None => return false,

@@ -98,7 +98,7 @@ impl OutboundRequest<'_> {
         waiter: &mut HoldWaiter<'_>,
     ) -> (AttemptResult, AttemptOutcome) {
         self.state.attempts.endpoint = Some(endpoint.index);
-        call.tried.push(endpoint.pool.address());
+        call.tried.push(endpoint.pool.connector.address.clone());
         waiter.wait_for_turn().await;
         let mut lease = match endpoint.pool.lease(self.reuse, self.share).await {
             Ok(lease) => lease,
@@ -149,8 +149,9 @@ fn pick<'a>(
     if let Some(after) = call.deadline.filter(|_| call.remaining().is_zero()) {
         return Err(ErrorCause::DeadlineExceeded { service: cluster.service.clone(), after }.into());
     }
-    Attempt::pick(state, cluster, &route.counters, call, proxy.random()).ok_or_else(|| {
-        let no_endpoints = route.pick().err();
+    let ranks = route.snapshot.ranks(route.cluster);
+    Attempt::pick(state, cluster, &ranks, &route.counters, call, proxy.random()).ok_or_else(|| {
+        let no_endpoints = route.pick(&[]).err();
         no_endpoints.unwrap_or(ErrorCause::CircuitOpen { service: cluster.service.clone() }.into())
     })
 }

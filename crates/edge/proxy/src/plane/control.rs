@@ -27,7 +27,7 @@ use super::recent_traffic::RecentTraffic;
 use crate::downstream::GATEWAY;
 use crate::{
     FailedConnection, InheritedListeners, OnFailedConnection, RejectedObject, RequestSpan,
-    RouteStats, TrafficTotals,
+    RouteStats, TrafficTotals, TunnelStats,
 };
 
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,6 +69,7 @@ pub struct DataPlaneView {
     daemon_listener: Mutex<Option<TcpListener>>,
     on_failed_connection: OnFailedConnection,
     traffic: Mutex<TrafficHistory>,
+    tunnels: Mutex<Vec<TunnelStats>>,
     on_spans: OnSpans,
     /// Whether a data plane is accepting on the listeners.
     is_serving: watch::Sender<bool>,
@@ -105,6 +106,7 @@ impl DataPlaneView {
                 services: BTreeMap::new(),
                 updated_at: SystemTime::now(),
             }),
+            tunnels: Mutex::default(),
             on_spans: Box::new(drop),
             is_serving: watch::Sender::new(false),
             credentials: CredentialPublisher::new(),
@@ -143,6 +145,12 @@ impl DataPlaneView {
     #[must_use]
     pub fn recent_traffic(&self, app: &str, since_us: u64) -> RecentTraffic {
         self.traffic.lock().recent.for_app(app, since_us)
+    }
+
+    /// Returns the current data plane's statistics for each node that it has called.
+    #[must_use]
+    pub fn tunnels(&self) -> Vec<TunnelStats> {
+        self.tunnels.lock().clone()
     }
 
     fn record_traffic(&self, services: Vec<RouteStats>) {
@@ -300,6 +308,7 @@ impl DataPlaneView {
                 self.set_applied(plane_number, Some(Revision::new(applied)));
             }
             ToDaemon::Rejected(rejected) => *self.rejected.lock() = rejected,
+            ToDaemon::Tunnels(stats) => *self.tunnels.lock() = stats,
             ToDaemon::Traffic { services, spans } => {
                 self.record_traffic(services);
                 if !spans.is_empty() {
@@ -655,6 +664,7 @@ os.kill(os.getpid(), signal.SIGSTOP)
             cluster: String::new(),
             trusted_proxies: String::new(),
             public_listeners: Vec::new(),
+            tunnel: None,
         };
         let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
         let error = control.start(setup, &view).await.expect_err("start should time out");

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{RejectedObject, RequestSpan, RouteStats};
+use crate::{RejectedObject, RequestSpan, RouteStats, TunnelSetup, TunnelStats};
 
 /// A data plane's startup configuration. The daemon replaces a data plane whose setup differs from
 /// the desired one.
@@ -26,6 +26,8 @@ pub struct DataPlaneSetup {
     /// The URLs of the public listeners, with their bound ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub public_listeners: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<TunnelSetup>,
 }
 
 /// A command from the daemon.
@@ -106,4 +108,6 @@ pub(super) enum ToDaemon {
         #[serde(default)]
         spans: Vec<RequestSpan>,
     },
+    /// Replaces the previous statistics. Sent only in a cluster.
+    Tunnels(Vec<TunnelStats>),
 }

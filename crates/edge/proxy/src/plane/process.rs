@@ -27,7 +27,7 @@ use super::channel::{ControlReceiver, ControlSender, split};
 use super::credential_feed::CredentialFeed;
 use super::message::{DataPlaneSetup, ToDaemon, ToPlane};
 use crate::{
-    FailedConnection, Gateway, GatewayOptions, GatewayStartError, InheritedListeners,
+    FailedConnection, Gateway, GatewayOptions, GatewayStartError, InheritedListeners, NodeTunnels,
     OnFailedConnection, RejectedObject,
 };
 
@@ -63,6 +63,8 @@ pub enum DataPlaneError {
     Start(#[from] GatewayStartError),
     #[error("failed to connect to the store")]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    TunnelCredentials(#[from] synod_crypto::Error),
 }
 
 /// The state of a daemon that is not connected.
@@ -383,6 +385,9 @@ impl DataPlane {
         options.proxy.public_listeners =
             setup.public_listeners.join(",").parse().unwrap_or_default();
         options.proxy.credentials = credentials;
+        if let Some(tunnel) = &setup.tunnel {
+            options.proxy.tunnels = Some(Arc::new(NodeTunnels::new(tunnel, self.tasks.child())?));
+        }
         let failure_tx = self.failure_channel.0.clone();
         let on_failure = move |failure: FailedConnection<'_>| {
             // A dropped report is harmless, because a failing instance is reported again.
@@ -432,6 +437,9 @@ async fn tick(traffic_ticks: &mut Option<Interval>) {
 
 /// Sends the traffic since the last report, if any.
 async fn send_traffic(sender: &ControlSender, gateway: &Gateway) -> io::Result<()> {
+    if let Some(stats) = gateway.tunnel_stats() {
+        sender.send(&ToDaemon::Tunnels(stats), None).await?;
+    }
     let (services, spans) = gateway.take_traffic();
     for batch in services.chunks(SERVICES_PER_MESSAGE) {
         let message = ToDaemon::Traffic { services: batch.to_vec(), spans: Vec::new() };

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use http::Response;
 use synod_policy::{AttemptOutcome, AttemptTicket, CallLimits, grpc_as_http_status};
-use synod_routing::UpstreamCluster;
+use synod_routing::{EndpointAddress, UpstreamCluster};
 use tokio::time::Instant;
 
 use super::{ResilienceState, ResilientCall, addresses};
+use crate::balancer::EndpointRank;
 use crate::request_body::UploadProgress;
 use crate::traffic::RouteCounters;
 
@@ -18,7 +19,7 @@ pub(crate) struct Attempt<'a> {
     cluster: &'a UpstreamCluster,
     counters: &'a RouteCounters,
     /// `None` once the outcome is reported.
-    ticket: Option<AttemptTicket>,
+    ticket: Option<AttemptTicket<EndpointAddress>>,
     limits: CallLimits,
     call_started_at: Instant,
     /// The time at which sending began, and its progress.
@@ -30,12 +31,14 @@ impl<'a> Attempt<'a> {
     pub(crate) fn pick(
         state: &'a ResilienceState,
         cluster: &'a UpstreamCluster,
+        ranks: &[EndpointRank],
         counters: &'a RouteCounters,
         call: &ResilientCall,
         random: u64,
     ) -> Option<Self> {
         let (candidates, now) = (addresses(cluster), state.epoch.elapsed());
-        let ticket = state.balancer.lock().pick(&candidates, &call.tried, now, random)?;
+        let ticket =
+            state.balancer.lock().pick_ranked(&candidates, ranks, &call.tried, now, random)?;
         Some(Self {
             endpoint: ticket.index,
             state,

@@ -1,11 +1,10 @@
 //! The deadline and the attempts of one call.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use synod_policy::{CallLimits, format_grpc_timeout, parse_grpc_timeout, parse_timeout_ms};
-use synod_routing::{RouteTimeout, is_grpc};
+use synod_routing::{EndpointAddress, RouteTimeout, is_grpc};
 use tokio::time::Instant;
 
 use super::ResilienceState;
@@ -20,7 +19,7 @@ pub(crate) struct ResilientCall {
     pub(crate) deadline: Option<Duration>,
     /// The time limit, with or without a `deadline`.
     total: Option<Duration>,
-    pub(crate) tried: Vec<SocketAddr>,
+    pub(crate) tried: Vec<EndpointAddress>,
     /// The number of attempts that an instance received.
     pub(crate) attempts: u32,
 }

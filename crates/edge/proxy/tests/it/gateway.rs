@@ -1,5 +1,7 @@
 //! Tests that a gateway routes by the contents of its store.
 
+mod tunnels;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

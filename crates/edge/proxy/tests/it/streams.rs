@@ -213,7 +213,7 @@ async fn event_stream_closes_only_when_instance_drains() {
     endpoint.send("5\r\nevent\r\n");
     read_until(&mut client, "event\r\n").await;
 
-    cluster.draining.push(endpoint.address);
+    cluster.draining.push(endpoint.address.into());
     fixture.proxy.apply(RoutingConfig::new(3, BTreeMap::new(), vec![cluster]).unwrap());
     endpoint.send("5\r\nevent\r\n");
     read_until(&mut client, "event\r\n").await;

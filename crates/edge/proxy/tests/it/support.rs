@@ -159,7 +159,7 @@ pub(crate) fn cluster(
     protocol: UpstreamProtocol,
 ) -> UpstreamCluster {
     let endpoints = endpoints.iter().enumerate();
-    let endpoint = |(n, &address)| UpstreamEndpoint { instance: format!("stock-{n}"), address };
+    let endpoint = |(n, &address)| UpstreamEndpoint::direct(format!("stock-{n}"), address);
     UpstreamCluster {
         service: service.into(),
         protocol,

@@ -2,6 +2,7 @@
 
 use synod_controller::VersionedRecord;
 use synod_jobs::keys::{self, ObjectKey};
+use synod_nodes::NodeRecord;
 use synod_registry::{Registration, StableAddress};
 use synod_store::{
     Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, RangeRequest, SYNOD, Txn, ValueChange,
@@ -11,7 +12,9 @@ use synod_store::{
 pub(super) fn is_readable(key: &[u8]) -> bool {
     let is_registry =
         |key| Registration::parse_key(key).is_some() || StableAddress::parse_key(key).is_some();
-    ObjectKey::parse(key).is_some() || str::from_utf8(key).is_ok_and(is_registry)
+    key.starts_with(NodeRecord::PREFIX.as_bytes())
+        || ObjectKey::parse(key).is_some()
+        || str::from_utf8(key).is_ok_and(is_registry)
 }
 
 /// Allows plain reads, whose results are then filtered. Limits, counts and sorting would reveal
@@ -75,6 +78,7 @@ mod tests {
             "instances/a/b",
             "status/a/b",
             "nodes/a",
+            "cluster-nodes/a",
             "registry/a/b/c",
             FOREIGN,
         ] {
