@@ -52,7 +52,7 @@ async fn execute(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
         return pbft::run(session, args, roster).await;
     }
     let CliSession { data_dir, terminal } = session;
-    let client = AdminClient::new(&data_dir.socket());
+    let client = data_dir.client();
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
         let message = "no daemon is running to serve the console; `synod up` or `synod daemon start` \
              starts one";

@@ -7,7 +7,6 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_agent::offline;
 use synod_cli_session::{CliSession, block_on};
-use synod_client::AdminClient;
 use synod_daemon::launch::{self, DAEMON_TIMEOUT, SHORT_DAEMON_TIMEOUT, restart_file};
 use synod_daemon::settings;
 use synod_datadir::DataDir;
@@ -67,31 +66,37 @@ pub fn run(session: &CliSession, args: &DaemonArgs) -> Result<Exit> {
 
 async fn start(session: &CliSession) -> Result<Exit> {
     launch::ensure(&session.data_dir, &session.terminal).await?;
-    Ok(report_running(session))
+    Ok(report_running(session).await)
 }
 
-fn report_running(session: &CliSession) -> Exit {
+async fn report_running(session: &CliSession) -> Exit {
     session
         .terminal
         .info(&format!("the daemon is running in {}", session.data_dir.path().display()));
+    let health: Value = session.data_dir.client().show_health_json().await.unwrap_or_default();
+    if let Some(reason) = health["standby"].as_str() {
+        session.terminal.info(&format!("warning: {reason}"));
+    }
     Exit::Success
 }
 
 pub(crate) async fn restart(session: &CliSession) -> Result<Exit> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     // A killed daemon is restarted automatically, so wait for its successor.
     let CliSession { data_dir, terminal } = session;
     let health = match launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
         true => ignore_gone(client.show_health_json().await)?,
         false => None,
     };
+    // A daemon on standby does not know the gateway's ports.
+    let health = health.filter(|health: &Value| health["standby"].is_null());
     reject_systemd_unit(data_dir)?;
     settings::check(&session.data_dir, health.as_ref()).context("the daemon was not restarted")?;
     data_dir.create()?;
     let _restarting = LockFile::acquire_blocking(&data_dir.restart_lock())?;
     stop(session).await?;
     launch::ensure_now(data_dir, terminal).await?;
-    Ok(report_running(session))
+    Ok(report_running(session).await)
 }
 
 /// Fails if systemd runs the daemon, because the new daemon would run outside the unit.
@@ -106,7 +111,7 @@ fn reject_systemd_unit(data_dir: &DataDir) -> Result<()> {
 }
 
 async fn status(session: &CliSession, output: OutputFormat) -> Result<Exit> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let dir = session.data_dir.path().display();
     let CliSession { data_dir, terminal } = session;
     if let Some(cause) = disk::full(data_dir) {
@@ -138,7 +143,8 @@ async fn status(session: &CliSession, output: OutputFormat) -> Result<Exit> {
         return Ok(Exit::Success);
     }
     session.terminal.print(&format!("directory  {dir}"))?;
-    for name in ["version", "pid", "node", "gateway_port"] {
+    let last = if health["standby"].is_null() { "gateway_port" } else { "standby" };
+    for name in ["version", "pid", "node", last] {
         let value = &health[name];
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let name = name.trim_end_matches("_port");
@@ -151,7 +157,7 @@ async fn status(session: &CliSession, output: OutputFormat) -> Result<Exit> {
 }
 
 async fn stop(session: &CliSession) -> Result<Exit> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let CliSession { data_dir, terminal } = session;
     if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
         // A killed daemon may be about to restart. Removing its restart file cancels that, unless

@@ -16,7 +16,6 @@ use synod_agent::{
 use synod_cli_session::manifest_file::LocalManifest;
 use synod_cli_session::resolve::{self, QualifiedService};
 use synod_cli_session::{CliSession, block_on};
-use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_shell::quote;
@@ -156,7 +155,7 @@ async fn restore_values(
     service: &str,
     instance: Option<&str>,
 ) -> Result<()> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     anyhow::ensure!(
         client.is_up().await,
         "only a daemon can provide its files and secrets again; run `synod daemon start`"
@@ -169,7 +168,7 @@ async fn find_instance(
     session: &CliSession,
     arg: &str,
 ) -> Result<(QualifiedService, Option<String>)> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let CliSession { data_dir, terminal } = session;
     // The environment is on disk. Starting a daemon would also start services, as an unwanted side
     // effect.

@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use synod_build::builds::images::ImageResolver;
 use synod_build::builds::{self, AppLock, BuildPolicy};
 use synod_cli_session::CliSession;
-use synod_client::AdminClient;
 use synod_controller::ControlKeyspace;
 use synod_daemon::DaemonOptions;
 use synod_daemon::store_handle::StoreHandle;
@@ -72,7 +71,7 @@ pub(crate) async fn keep_unselected(
     if services.is_empty() {
         return Ok(());
     }
-    let applied = AdminClient::new(&data_dir.socket()).app(&app.name).show_manifest().await?.app;
+    let applied = data_dir.client().app(&app.name).show_manifest().await?.app;
     for service in services {
         let Some(old) = applied.services.get(&service.name) else { continue };
         if let (Some(new), Some(old)) = (service.image_mut(), old.image())
@@ -92,7 +91,8 @@ pub(crate) async fn keep_unselected(
 /// Releases `lock`, then removes the unused artifacts and unnamed images. Does nothing if the app
 /// took no lock, or another command holds one.
 pub(crate) async fn collect_garbage(session: &CliSession, lock: Option<ImageWriter>) {
-    let Some(lock) = lock else { return };
+    // A cluster does not know which images this machine's own apps use.
+    let Some(lock) = lock.filter(|_| !session.data_dir.is_remote()) else { return };
     drop(lock);
     let prune = async {
         if let Some(pruner) = ImageStore::new(session.data_dir.images()).pruner()? {
@@ -126,7 +126,7 @@ pub(crate) async fn used_digests(data_dir: &DataDir) -> Result<UsedDigests> {
 
 /// Asks the daemon, or else reads its store. Starting a daemon would start every stored app.
 async fn stored_digests(data_dir: &DataDir) -> Result<UsedDigests> {
-    let client = AdminClient::new(&data_dir.socket());
+    let client = data_dir.client();
     if client.is_up().await {
         return client.list_digests().await;
     }

@@ -51,7 +51,7 @@ pub fn run(session: &CliSession, args: &PsArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let CliSession { data_dir, terminal } = session;
     if let Some(warning) = AlertState::load(data_dir).ok().and_then(|state| state.warning()) {
         terminal.info(&warning);

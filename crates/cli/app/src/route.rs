@@ -4,7 +4,6 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use synod_api::{ExplainRequest, RouteExplanation};
 use synod_cli_session::{CliSession, run_app_command};
-use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_term::{Exit, OutputFormat};
 
@@ -48,7 +47,7 @@ pub fn run(session: &CliSession, args: &RouteArgs) -> Result<Exit> {
 
 async fn explain(session: &CliSession, args: &ExplainArgs) -> Result<Exit> {
     let (method, url, headers) = (args.method.clone(), args.url.clone(), args.header.clone());
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let explanation = client.explain_route(&ExplainRequest { method, url, headers }).await?;
     session.terminal.print(&match args.output {
         OutputFormat::Json => serde_json::to_string_pretty(&explanation)?,

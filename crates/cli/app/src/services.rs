@@ -9,7 +9,6 @@ use serde_json::json;
 use synod_agent::{offline, variable_name};
 use synod_api::{RegistrationList, ServiceParams};
 use synod_cli_session::{CliSession, resolve, run_app_command};
-use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_registry::Registration;
@@ -36,7 +35,7 @@ pub fn run(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let CliSession { data_dir, terminal } = session;
     // Instances that run without a daemon cannot be listed here; only `synod ps` shows them.
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await?

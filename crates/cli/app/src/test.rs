@@ -141,7 +141,7 @@ async fn prepare(
 }
 
 async fn stop_idle_daemon(session: &CliSession) -> Result<()> {
-    launch::shutdown_if_idle(&AdminClient::new(&session.data_dir.socket()), &session.data_dir).await
+    launch::shutdown_if_idle(&session.data_dir.client(), &session.data_dir).await
 }
 
 async fn run_test(
@@ -283,6 +283,8 @@ async fn run_when_ready(
     command
         .args(&args.command[1..])
         .envs(environment)
+        .env_remove("SYNOD_CONTEXT")
+        .env_remove("SYNOD_ACCESS_TOKEN")
         .env("SYNOD_DATA_DIR", session.data_dir.path())
         .env_remove("SYNOD_GATEWAY_LISTEN");
     let status = child_command::run(command, watchdog, interrupts, &session.terminal).await?;

@@ -1,5 +1,6 @@
 //! `synod up`.
 
+mod cluster;
 mod plan;
 mod published_ports;
 mod reload;
@@ -22,7 +23,7 @@ use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_datadir::{ChoiceEffect, StoreChoice, pending_down, secret_variables};
 use synod_jobs::{ApplyParams, ApplyPlan, Sources};
-use synod_operation::{FailureKind, Interrupts, kind_of};
+use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_spec::App;
 use synod_term::Exit;
 
@@ -32,6 +33,7 @@ use crate::check::print_hints;
 use crate::down::{FirstInterrupt, stop_app};
 use crate::images::{self, RefreshPolicy};
 use crate::{config_sources, lost_data, secret_sources};
+use cluster::ClusterTarget;
 use reload::AppReloader;
 use submit::submit;
 
@@ -42,7 +44,8 @@ use submit::submit;
 /// replaced.
 ///
 /// Without --detach, the command stays in the foreground and Ctrl-C stops the app. Closing the
-/// terminal leaves the app running; `synod down` stops it.
+/// terminal leaves the app running; `synod down` stops it. In a cluster, Ctrl-C also leaves it
+/// running.
 #[derive(Debug, Args)]
 pub struct UpArgs {
     #[command(flatten)]
@@ -120,6 +123,10 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         secret_variables::record(&session.data_dir, app.secret_variables())?;
     }
     let members = args.members.map(StoreChoice::Members);
+    if session.data_dir.is_remote() && (members.is_some() || args.store.is_some()) {
+        let message = "a cluster has its own store; remove --store and --members";
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
     if let Some(store) = members.as_ref().or(args.store.as_ref())
         && store.choose(&session.data_dir).await? == ChoiceEffect::ForNextDaemon
     {
@@ -195,6 +202,10 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
             watcher.follow_logs(logs_since).await?;
         }
     }
+    if session.is_cluster()? {
+        watcher.info(&format!("{name} keeps running in the cluster; `synod down` stops it"));
+        return Ok(Exit::Interrupted);
+    }
     pending::warn_before_stop(&client, &name, &session.terminal).await;
     session.terminal.info("stopping; Ctrl-C again kills");
     let first_interrupt = FirstInterrupt::Kill;
@@ -222,7 +233,11 @@ pub(crate) async fn watch_app(
             launch::shutdown_if_idle(client, &session.data_dir).await?;
             Ok(None)
         }
-        watcher => Ok(Some(watcher?.with_process_check(&session.data_dir))),
+        watcher => {
+            let mut watcher = watcher?.with_process_check(&session.data_dir);
+            watcher.is_cluster = session.is_cluster()?;
+            Ok(Some(watcher))
+        }
     }
 }
 
@@ -279,7 +294,10 @@ async fn apply(
 ) -> Result<AppliedApp> {
     let CliSession { data_dir, terminal } = session;
     secret_variables::record(data_dir, request.apply.app.secret_variables())?;
-    if selected.services.values().any(|it| it.build.is_some() || dockerfile_build(it).is_some()) {
+    let cluster = ClusterTarget::open(session, &mut request).await?;
+    if cluster.is_none()
+        && selected.services.values().any(|it| it.build.is_some() || dockerfile_build(it).is_some())
+    {
         check_conflicts(session, &mut request, interrupts).await?;
     }
     let build_output =
@@ -295,8 +313,13 @@ async fn apply(
     let client = launch::ensure(data_dir, terminal).await?;
     (request.apply.builds, request.apply.sources) =
         (build_output.programs.clone(), source_scan.sources.clone());
+    let mut local = selected.clone();
+    if let Some(cluster) = &cluster {
+        cluster.prepare(&mut request, image_lock.as_ref(), interrupts).await?;
+        local.services.retain(|_, service| !service.is_portable());
+    }
     let reruns = session
-        .with_retry(async || rerun_lost_tasks(session, &client, selected, &mut request).await)
+        .with_retry(async || rerun_lost_tasks(session, &client, &local, &mut request).await)
         .await?;
     pending_down::cancel(data_dir, &selected.name)?;
     // Only tests set `orphan_after_ms`. After a real `synod up`, the data directory no longer
@@ -308,7 +331,7 @@ async fn apply(
         .with_retry(async || submit(session, &client, AdminClient::apply_app, &mut request).await);
     let mut plan = interrupts.defer_during(terminal, applied).await?;
     stale_restarts::record_reruns(&reruns, &mut plan);
-    stale_restarts::restart_stale(&client, selected, &source_scan.sources, &mut plan).await?;
+    stale_restarts::restart_stale(&client, &local, &source_scan.sources, &mut plan).await?;
     let referenced_variables = caller_env::referenced_variables(&request.apply.app);
     plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
     add_secret_notes(&request, &mut plan);
@@ -352,7 +375,7 @@ async fn check_conflicts(
     request: &mut ApplyRequest,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     if !client.is_up().await {
         return Ok(());
     }

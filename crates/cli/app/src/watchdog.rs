@@ -37,6 +37,9 @@ impl Watchdog {
         let program = std::env::current_exe().context("failed to locate the synod executable")?;
         let mut command = Command::new(program);
         command
+            // The watchdog must never take down a cluster's app of the same name.
+            .env_remove("SYNOD_CONTEXT")
+            .env_remove("SYNOD_ACCESS_TOKEN")
             .args([subcommand, "--when-abandoned", "--data-dir"])
             .arg(session.data_dir.path())
             .args(targets)

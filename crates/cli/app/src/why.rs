@@ -42,7 +42,7 @@ pub fn run(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
-    let client = AdminClient::new(&data_dir.socket());
+    let client = data_dir.client();
     let reader = LogReader::new(data_dir.path());
     let subject = args.subject.as_deref();
     if let Some(trace) = subject.and_then(trace_id) {

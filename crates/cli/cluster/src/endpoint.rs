@@ -12,6 +12,7 @@ use synod_datadir::access::{self, ClusterAccess, is_tls};
 use synod_datadir::credentials::{credentials_file, member_tls_config};
 use synod_datadir::{DataDir, LocalCluster, StoreChoice, StoreMembers};
 use synod_dial::{AddressBook, ConnectionSecurity, DialTarget, is_loopback};
+use synod_enroll::ServerMember;
 use synod_etcd_store::EtcdCredentials;
 use synod_member::host_and_port;
 use synod_operation::{Failure, FailureKind};
@@ -69,6 +70,9 @@ impl EndpointArgs {
     pub(crate) fn client(&self, session: &CliSession) -> Result<AdminClient> {
         let mut explicit = self.explicit_urls().map(|url| self.explicit_client(url, session));
         let Some(first) = explicit.next() else {
+            if session.data_dir.is_remote() {
+                return Ok(session.data_dir.client());
+            }
             return Ok(AdminClient::for_cluster(&session.data_dir.socket())
                 .with_fallbacks(self.learned_members(session)?));
         };
@@ -76,11 +80,19 @@ impl EndpointArgs {
         Ok(first?.with_fallbacks(others.collect::<Result<_>>()?))
     }
 
+    /// Like [`client`](Self::client), but contacts a server's member instead of its daemon.
+    pub(crate) fn member_client(&self, session: &CliSession) -> Result<AdminClient> {
+        match ServerMember::find(&session.data_dir)?.filter(|_| !self.is_explicit()) {
+            Some(member) => Ok(AdminClient::for_cluster(&member.data_dir().socket())),
+            None => self.client(session),
+        }
+    }
+
     /// Returns [`client`](Self::client) and, without `--endpoint`, each known member of the daemon's
     /// store.
     pub(crate) fn candidates(&self, session: &CliSession) -> Result<Vec<MemberCandidate>> {
         let configured = |client| MemberCandidate { client, cluster: None };
-        let mut candidates = vec![configured(self.client(session)?)];
+        let mut candidates = vec![configured(self.member_client(session)?)];
         if self.is_explicit() {
             return Ok(candidates);
         }

@@ -1,7 +1,9 @@
 //! `synod snapshot`: backs up the store, and restores a backup as a new cluster.
 
+mod blobs;
 mod keys;
 mod save;
+mod trailer;
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -13,20 +15,27 @@ use synod_cli_session::{CliSession, block_on};
 use synod_crypto::ClusterCa;
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
+use synod_enroll::ServerMember;
 use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPED, RestoreError};
 use synod_operation::{Failure, FailureKind};
-use synod_secrets::{BackupSecrets, RootKeys};
+use synod_peers::NodeSettings;
+use synod_secrets::BackupSecrets;
 use synod_server::restored::{mark_sagas_restored, revisions_to_skip};
 use synod_server::{authority_file, issue_certificate, save_name};
 use synod_term::{Exit, OutputFormat, Table};
 
 use crate::endpoint::EndpointArgs;
+use save::BackupExtras;
+use trailer::BackupFile;
 
 /// Back up the store, and restore a cluster from a backup.
 ///
 /// `save` takes the backup from a running member, and `status` verifies the file. To restore, run
 /// `restore` for each member, with the same file and --initial-cluster and an empty --data-dir.
 /// Then start each member with `synod server`. etcdctl and etcdutl cannot read the file.
+///
+/// On a server of `synod cluster`, the backup includes images and artifacts. Restore it on one
+/// machine, and run `synod cluster init` there.
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
     #[command(flatten)]
@@ -108,20 +117,25 @@ pub fn run(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
     match &args.command {
         SnapshotCommand::Save { file, with_key } => {
-            let client = args.endpoint.client(session)?;
-            save::run(session, &client, file, with_key.then(|| session.data_dir.path())).await
+            session.data_dir.require_local("`synod snapshot save`")?;
+            let client = args.endpoint.member_client(session)?;
+            let is_server =
+                !args.endpoint.is_explicit() && ServerMember::find(&session.data_dir)?.is_some();
+            let key_dir = with_key.then(|| session.data_dir.path());
+            let extras = BackupExtras { key_dir, server: is_server.then_some(session) };
+            save::run(session, &client, file, extras).await
         }
         SnapshotCommand::Status { file, output } => status(session, file, *output),
         SnapshotCommand::Restore(args) => restore(session, args),
     }
 }
 
-fn open_backup(file: &Path) -> Result<(Backup, RootKeys)> {
-    keys::read_backup(file).with_context(|| format!("{} is not a valid backup", file.display()))
+fn open_backup(file: &Path) -> Result<BackupFile> {
+    BackupFile::read(file).with_context(|| format!("{} is not a valid backup", file.display()))
 }
 
 fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exit> {
-    let (mut backup, keys) = open_backup(file)?;
+    let BackupFile { mut backup, root_keys: keys, blobs } = open_backup(file)?;
     let secrets = BackupSecrets::read(backup.state_mut())?;
     let (root_keys, has_keys) = (secrets.root_keys(), secrets.unreadable(&keys).is_empty());
     if output == OutputFormat::Json {
@@ -137,6 +151,9 @@ fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exi
         });
         if !root_keys.is_empty() {
             value["root_keys"] = json!({ "ids": root_keys, "included": has_keys });
+        }
+        if let Some(blobs) = blobs {
+            value["blobs"] = blobs.count().into();
         }
         session.terminal.print(&serde_json::to_string_pretty(&value)?)?;
         return Ok(Exit::Success);
@@ -159,6 +176,9 @@ fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exi
         let (ids, verb) = (root_keys.join(", "), if has_keys { "includes" } else { "lacks" });
         session.terminal.info(&format!("its secrets need root key {ids}, which the file {verb}"));
     }
+    if let Some(blobs) = blobs {
+        session.terminal.info(&format!("blobs of images and artifacts: {}", blobs.count()));
+    }
     let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
     session.terminal.print(&lines.join("\n"))?;
     Ok(Exit::Success)
@@ -166,7 +186,8 @@ fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exi
 
 fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     let authority = args.authority.as_deref().map(read_authority).transpose()?;
-    let (mut backup, mut root_keys) = open_backup(&args.file)?;
+    reject_node(&session.data_dir)?;
+    let BackupFile { mut backup, mut root_keys, mut blobs } = open_backup(&args.file)?;
     let secrets = BackupSecrets::read(backup.state_mut())?;
     secrets.mark_restored(backup.state_mut())?;
     if let Some(file) = &args.key_file {
@@ -180,6 +201,11 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     };
     let listed = InitialCluster::parse(&args.initial_cluster_token, &args.initial_cluster);
     let members = listed.map_err(invalid_cluster)?.members().count();
+    if blobs.is_some() && (members > 1 || authority.is_some()) {
+        let message = "this backup is of a cluster of machines; restore it on one machine without \
+                       --initial-cluster and --authority, and let the other servers join";
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
     let mut warnings = prepare(&mut backup, args.skip_revisions, members)?;
     // The digest distinguishes the new cluster from the old one, even with the same members. It
     // also keeps members that were restored from different backups apart.
@@ -187,10 +213,15 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(invalid_cluster)?;
     let bootstrap = cluster.bootstrap_config(&args.name).map_err(invalid_cluster)?;
     let identity = bootstrap.identity();
+    session.data_dir.require_local("`synod snapshot restore`")?;
     session.data_dir.create()?;
     let store = session.data_dir.store();
     reject_leftovers(&session.data_dir, authority.is_some())?;
     warnings.extend(keys::install(&root_keys, session.data_dir.path(), &secrets)?);
+    if let Some(blobs) = &mut blobs {
+        blobs.install(&session.data_dir).context("failed to restore the images and artifacts")?;
+        synod_enroll::init::require(&session.data_dir)?;
+    }
     // Write the certificate first. Without it, the store would start and not authenticate its
     // peers.
     if let Some(authority) = &authority {
@@ -208,9 +239,12 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
         }
     })?;
     save_name(&session.data_dir, &args.name)?;
+    let command = match blobs {
+        Some(_) => "`synod cluster init --advertise HOST`",
+        None => "`synod server`, or with `synod up` if the backup is of a daemon",
+    };
     session.terminal.info(&format!(
-        "{} is member {} of the new cluster {}; start it with `synod server`, or with `synod up` \
-         if the backup is of a daemon",
+        "{} is member {} of the new cluster {}; start it with {command}",
         session.data_dir.path().display(),
         identity.member,
         identity.cluster
@@ -219,6 +253,17 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
         session.terminal.error(&format!("warning: {warning}"));
     }
     Ok(Exit::Success)
+}
+
+fn reject_node(data_dir: &DataDir) -> Result<()> {
+    let Some(NodeSettings { name, .. }) = NodeSettings::load(data_dir.path())? else {
+        return Ok(());
+    };
+    let message = format!(
+        "this machine is node {name} of a cluster; nothing was restored. Run `synod cluster leave \
+         --force` first"
+    );
+    Err(Failure::new(FailureKind::Conflict, message).into())
 }
 
 /// Turns the backup into the first state of a cluster with `members` members. Returns warnings.

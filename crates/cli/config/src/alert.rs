@@ -5,7 +5,6 @@ use clap::{Args, Subcommand};
 use serde_json::{json, to_string_pretty};
 use synod_alerts::{Alert, AlertId, AlertKind, AlertOptions, AlertState, Webhook};
 use synod_cli_session::{CliSession, run_app_command};
-use synod_client::AdminClient;
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, OutputFormat, Table, format_time_ms};
 
@@ -46,7 +45,7 @@ pub fn run(session: &CliSession, args: &AlertArgs) -> Result<Exit> {
 
 async fn list(CliSession { data_dir, terminal }: &CliSession, output: OutputFormat) -> Result<()> {
     let state = AlertState::load(data_dir)?;
-    if !AdminClient::new(&data_dir.socket()).is_up().await {
+    if !data_dir.client().is_up().await {
         terminal.info("warning: no daemon is running, so alerts neither start nor end");
     }
     if let Some(warning) = state.warning() {

@@ -44,7 +44,7 @@ enum CertCommand {
 
 pub fn run(session: &CliSession, args: &CertArgs) -> Result<Exit> {
     run_app_command(session, async {
-        let had_daemon = AdminClient::new(&session.data_dir.socket()).is_up().await;
+        let had_daemon = session.data_dir.client().is_up().await;
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let exit = execute(&client, &session.terminal, args).await;
         if !had_daemon {

@@ -30,7 +30,7 @@ pub(crate) struct TargetApp {
 impl TargetApp {
     /// Starts a daemon if none is running. Call [`Self::close`] afterwards.
     pub(crate) async fn find(session: &CliSession, arg: Option<&str>) -> Result<Self> {
-        let started_daemon = !AdminClient::new(&session.data_dir.socket()).is_up().await;
+        let started_daemon = !session.data_dir.client().is_up().await;
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let app = resolve_app(&client, arg).await;
         if app.is_err() && started_daemon {

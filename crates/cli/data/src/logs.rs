@@ -88,7 +88,7 @@ async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
     let dir = session.data_dir.path();
     let reader = LogReader::new(dir);
     let logged_services = reader.services()?;
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let CliSession { data_dir, terminal } = session;
     let probe = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     let is_running = matches!(probe, Ok(true));

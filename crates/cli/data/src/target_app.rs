@@ -45,7 +45,7 @@ impl TargetApp {
         else {
             return Err(not_found);
         };
-        let started_daemon = !AdminClient::new(&session.data_dir.socket()).is_up().await;
+        let started_daemon = !session.data_dir.client().is_up().await;
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let target = Self { app, is_running: false, client, started_daemon };
         let running = target.client.list_apps().await?;

@@ -8,7 +8,6 @@ use serde::Serialize;
 use serde_json::json;
 use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
 use synod_cli_session::{CliSession, resolve, run_app_command};
-use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Canvas, Exit, OutputFormat, Table, TableCell, Terminal, Tone};
@@ -60,7 +59,7 @@ pub fn run(session: &CliSession, args: &TopArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
-    let client = AdminClient::new(&session.data_dir.socket());
+    let client = session.data_dir.client();
     let CliSession { data_dir, terminal } = session;
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
         let message = "no daemon is running to collect metrics; `synod up` starts one";

@@ -1,5 +1,6 @@
 //! Parses the command line and dispatches to a command.
 
+mod context;
 #[cfg(test)]
 mod docs_tests;
 mod explain;
@@ -18,10 +19,11 @@ use synod_cli_app::{
 };
 use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, lost_quorum, member, migrate, receipt, roster, server,
-    snapshot,
+    setup, snapshot,
 };
-use synod_cli_config::{alert, cert, config, release, secret};
+use synod_cli_config::{access, alert, cert, config, login, release, secret};
 use synod_cli_data::{event, logs, projection, saga, subscription, top, trace};
+use synod_cli_fleet::{data, node};
 use synod_cli_session::CliSession;
 use synod_datadir::DataDir;
 use synod_operation::kind_of;
@@ -37,6 +39,10 @@ struct Cli {
     /// $XDG_STATE_HOME/synod, or ~/.local/state/synod]
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "SYNOD_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
+
+    /// The cluster to use, as named by `synod login`; `local` is this machine's daemon
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "SYNOD_CONTEXT", value_name = "NAME")]
+    context: Option<String>,
 
     /// When to use colour; a non-empty NO_COLOR turns `auto` off
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_enum, default_value_t, value_name = "WHEN")]
@@ -118,6 +124,20 @@ enum CliCommand {
     Subscription(LazyArgs<subscription::SubscriptionArgs>),
     /// Test consensus in a deterministic simulator, and replay failures
     Lab(LazyArgs<synod_cli_lab::LabArgs>),
+    /// Create a cluster of machines, and invite others
+    Cluster(LazyArgs<setup::ClusterArgs>),
+    /// Add this machine to a cluster
+    Join(LazyArgs<setup::JoinArgs>),
+    /// Create, list and revoke the tokens of a cluster's users
+    Access(LazyArgs<access::AccessArgs>),
+    /// Save an access token as a context, for `--context`
+    Login(LazyArgs<login::LoginArgs>),
+    /// Delete a context from this machine
+    Logout(LazyArgs<login::LogoutArgs>),
+    /// List, label, drain and remove the machines of a cluster
+    Node(LazyArgs<node::NodeArgs>),
+    /// Export, import, move and release the data of services
+    Data(LazyArgs<data::DataArgs>),
     /// Run one member of a store cluster
     Server(LazyArgs<server::ServerArgs>),
     /// List and change the members of a cluster
@@ -162,7 +182,9 @@ impl CliCommand {
     fn uses_daemon_store(&self) -> bool {
         !matches!(
             self,
-            Self::Doctor(_)
+            Self::Cluster(_)
+                | Self::Doctor(_)
+                | Self::Join(_)
                 | Self::Evidence(_)
                 | Self::Kv(_)
                 | Self::Member(_)
@@ -208,10 +230,13 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
 }
 
 fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
-    let data_dir = DataDir::resolve(cli.data_dir)?;
+    let context = cli.context.as_deref().filter(|name| !name.is_empty());
+    let data_dir = context::select(DataDir::resolve(cli.data_dir)?, context, &cli.command)?;
     let session = CliSession { data_dir, terminal };
     let uses_daemon_store = cli.command.uses_daemon_store();
     let result = match cli.command {
+        CliCommand::Node(args) => node::run(&session, &args),
+        CliCommand::Data(args) => data::run(&session, &args),
         CliCommand::Image(args) => image::run(&session, &args),
         CliCommand::Init(args) => init::run(&session, &args),
         CliCommand::Completions(args) => generate::completions(&args),
@@ -224,6 +249,11 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Daemon(args) => daemon::run(&session, &args),
         CliCommand::Proxy(args) => proxy::run(&session, &args),
         CliCommand::Server(args) => server::run(&session, &args),
+        CliCommand::Cluster(args) => setup::run_cluster(&session, &args),
+        CliCommand::Join(args) => setup::run_join(&session, &args),
+        CliCommand::Access(args) => access::run(&session, &args),
+        CliCommand::Login(args) => login::run(&session, &args),
+        CliCommand::Logout(args) => login::run_logout(&session, &args, context),
         CliCommand::Member(args) => member::run(&session, &args),
         CliCommand::Keygen(args) => keygen::run(&session, &args),
         CliCommand::Kv(args) => kv::run(&session, &args),

@@ -1,6 +1,7 @@
 //! The context of a command: its data directory, manifest, app and runtime.
 
 pub mod compose_file;
+pub mod contexts;
 pub mod deadline;
 pub mod log_lines;
 pub mod manifest_file;

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::pin::Pin;
 
 use anyhow::Result;
-use synod_client::AdminClient;
 use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::Exit;
@@ -20,7 +19,7 @@ pub(crate) async fn with_hint(
         outcome => return outcome,
     };
     let is_external = StoreChoice::load(data_dir)? != StoreChoice::Embedded;
-    if !is_external || !AdminClient::new(&data_dir.socket()).is_up().await {
+    if !is_external || !data_dir.client().is_up().await {
         return Err(error);
     }
     let message = format!(

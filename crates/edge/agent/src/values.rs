@@ -7,10 +7,12 @@ mod directory;
 mod record;
 mod resolved;
 
+use std::collections::BTreeMap;
 use std::io;
 
 use synod_document::ConfigContent;
-use synod_placement::ConfigBinding;
+use synod_placement::{ConfigBinding, Job};
+use synod_spec::Template;
 use synod_store::BoxFuture;
 
 pub(crate) use directory::ValueDirectory;
@@ -31,7 +33,15 @@ pub trait ValueSource: Send + Sync {
         name: &'a str,
         version: u64,
     ) -> BoxFuture<'a, io::Result<Vec<u8>>>;
+
+    /// Returns the complete `env` table of `job`, if this node's store redacts it.
+    fn env<'a>(&'a self, _job: &'a Job) -> BoxFuture<'a, io::Result<Option<EnvTable>>> {
+        Box::pin(async { Ok(None) })
+    }
 }
+
+/// A service's `env`, by variable.
+pub type EnvTable = BTreeMap<String, Template>;
 
 /// The source of an agent that was given none.
 pub(crate) struct NoValues;

@@ -19,6 +19,7 @@
 //! This crate uses neither sockets nor the store. Certificates are never revoked: the membership
 //! check rejects removed members.
 
+mod access_token;
 mod authority;
 mod certificate_files;
 mod cipher;
@@ -42,6 +43,7 @@ mod tls;
 mod trust;
 mod validity;
 
+pub use access_token::{AccessToken, AccessTokenError};
 pub use authority::ClusterCa;
 pub use authority::node_ca::NodeCa;
 pub use cipher::{CipherKey, decrypt, encrypt};

@@ -6,6 +6,7 @@
 //! Doc comments and schema names appear in `docs/openapi.json`. The client also talks to older daemons, so a new
 //! response field needs a serde default, and a new request field must be omitted while it is unused.
 
+mod access;
 mod apps;
 mod certificates;
 mod cluster;
@@ -14,6 +15,9 @@ mod console;
 mod daemon;
 mod events;
 mod health;
+mod join;
+mod node_checks;
+mod nodes;
 mod problem;
 mod releases;
 mod sagas;
@@ -24,6 +28,7 @@ mod telemetry;
 mod usage;
 mod watchers;
 
+pub use access::{AccessTokenBody, AccessTokenInfo, AccessTokenList, LoginInfo};
 pub use apps::{
     AffectedServices, AppliedManifest, ApplyBody, ApplyRequest, PendingWork, QuotaUsage,
     RestartBody, ServiceUrls,
@@ -46,6 +51,9 @@ pub use events::{
     TimerParams,
 };
 pub use health::{CertificateExpiry, CheckedMember, ClusterHealth, DiskSpace, MemberHealthReport};
+pub use join::{JoinTokenBody, JoinTokenResponse};
+pub use node_checks::{BlockedPort, MissingNodes, NodeCheckParams, NodeChecks, NodeFacts};
+pub use nodes::{DataChange, DataSlotList, DataTargetParams, NodeList, NodeRemovalParams};
 pub use problem::ProblemDocument;
 pub use releases::{ReleaseDiffParams, ReleaseList, RollbackBody, RollbackResponse};
 pub use sagas::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
@@ -58,6 +66,7 @@ pub use subscriptions::{
     AckBody, DeadLetterAction, DeadLetterDecision, DeadLetterList, DeadLetterParams, EventPosition,
     LateAcks, PositionRepr, ProjectionChange, SkipRequest, SubscriptionList, SubscriptionMove,
 };
+pub use synod_fleet::{NodeChange, NodeSummary};
 pub use synod_routing::{ExplainRequest, RouteExplanation};
 pub use telemetry::{
     LogLineParams, LogRecordParams, MetricList, MetricParams, TelemetryResult, TimelineParams,

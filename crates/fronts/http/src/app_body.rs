@@ -46,7 +46,7 @@ pub(crate) fn validate(
         remove_secret_sources(&app, environment);
     }
     let params = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
-    let note = ChangeNote::new(author, message, now_ms());
+    let note = ChangeNote::new(synod_rest::author(author), message, now_ms());
     let request = DeployRequest { params, configs, secrets, note, rollback_to: None };
     let app = &request.params.app;
     check(app)

@@ -72,7 +72,7 @@ pub(crate) async fn set(
     JsonBody(body): JsonBody<ConfigSetBody>,
 ) -> Result<Json<ConfigChangeResponse>, Problem> {
     let change = ConfigChange::Set { profile: body.profile, text: body.text };
-    let note = ChangeNote::new(body.author, body.message, now_ms());
+    let note = ChangeNote::new(synod_rest::author(body.author), body.message, now_ms());
     commit(&api, path, &change, body.expected_version, &note).await.map(Json)
 }
 
@@ -82,7 +82,7 @@ pub(crate) async fn rollback(
     JsonBody(body): JsonBody<ConfigRollbackBody>,
 ) -> Result<Json<ConfigChangeResponse>, Problem> {
     let change = ConfigChange::Rollback { to: body.version };
-    let note = ChangeNote::new(body.author, body.message, now_ms());
+    let note = ChangeNote::new(synod_rest::author(body.author), body.message, now_ms());
     commit(&api, path, &change, body.expected_version, &note).await.map(Json)
 }
 

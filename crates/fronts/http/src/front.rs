@@ -6,9 +6,14 @@ use synod_task::Tasks;
 
 use crate::api::AdminApi;
 use crate::cluster::ClusterApi;
-use crate::router::router;
+use crate::router::{all_routes, router};
 
 impl AdminApi {
+    /// Returns the routes without any access check, for a front that authenticates its callers.
+    pub fn unguarded_routes(&self) -> axum::Router {
+        all_routes(self)
+    }
+
     /// Returns the front for the unix socket, which needs no token.
     #[must_use]
     pub fn unix_front(&self) -> LocalFront {

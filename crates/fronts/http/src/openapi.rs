@@ -70,9 +70,11 @@ fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     let admin = [
         router::operations,
         crate::certificates::operations,
+        crate::fleet::operations,
         crate::secrets::operations,
         cluster::operations,
         revision::operations,
+        synod_node_front::access_operations,
         console,
     ];
     let mut all: Vec<_> = admin.iter().flat_map(|table| table(schemas)).collect();

@@ -44,7 +44,8 @@ pub(crate) async fn roll_back(
     let not_restored = not_restored(&target, &(&record).into(), &newest, on_disk.as_ref());
     let mut request = deploy_request(&target, &record, &on_disk.unwrap_or_default());
     request.params.force = body.force;
-    request.note = ChangeNote::new(body.author, body.message, synod_sys::clock::now_ms());
+    request.note =
+        ChangeNote::new(synod_rest::author(body.author), body.message, synod_sys::clock::now_ms());
     let plan = match body.plan {
         true => apps::plan_deploy(&api, request, &jobs).await?,
         false => apps::deploy(&api, request, &jobs).await?,

@@ -5,20 +5,23 @@ use synod_rest::{AccessPolicy, guarded, routes};
 
 use crate::api::AdminApi;
 use crate::{
-    apps, certificates, config, explain, health, logs, metrics, pending, projections, quota,
+    apps, certificates, config, explain, health, join, logs, metrics, pending, projections, quota,
     releases, rollback, secrets, services, targets, traces, usage,
 };
 
 /// Returns all routes, for requests that `policy` allows.
 pub(crate) fn router(api: &AdminApi, policy: AccessPolicy) -> Router {
-    let routes = routes()
+    guarded(all_routes(api), policy)
+}
+
+pub(crate) fn all_routes(api: &AdminApi) -> Router {
+    routes()
         .merge(certificates::routes())
         .merge(secrets::routes())
         .with_state(api.clone())
         .merge(api.app_api().admin_routes())
         .merge(api.deps().cluster.routes())
-        .merge(api.deps().extra_routes.clone());
-    guarded(routes, policy)
+        .merge(api.deps().extra_routes.clone())
 }
 
 routes! {
@@ -33,6 +36,8 @@ routes! {
         ///
         /// Instances keep running.
         shutdown: post "/v1/shutdown" => health::shutdown, status(202);
+        /// Create a token with which one machine can join the cluster
+        create_join_token: post "/v1/join-tokens" => join::create_token;
     }
     "apps" {
         /// Show what an apply would change

@@ -117,7 +117,7 @@ async fn commit(
     note: SecretNoteParams,
 ) -> ChangeResult {
     let (app, name) = check_path(path)?;
-    let note = ChangeNote::new(note.author, note.message, now_ms());
+    let note = ChangeNote::new(synod_rest::author(note.author), note.message, now_ms());
     let outcome = api.deployer().change_secret(&app, &name, &change, &note).await?;
     api.sync_gateway().await.map_err(|detail| Problem::new(ProblemKind::OutcomeUnknown, detail))?;
     Ok(Json(SecretChangeResponse {

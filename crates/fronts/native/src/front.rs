@@ -85,6 +85,11 @@ impl NativeFront {
         self
     }
 
+    /// Refuses a client that was not authenticated, and tells it the reason.
+    pub async fn refuse(connection: synod_serve::FrontConnection, reason: String) {
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, reject(connection.io, reason)).await;
+    }
+
     /// Validates the client's preface and hello, and responds with this member's identity.
     async fn handshake(
         &self,

@@ -3,6 +3,7 @@
 //!
 //! This crate is optimised and the admin API is not, so the encoders of large admin responses are here too.
 
+mod author;
 mod backup;
 mod bulk;
 mod extract;
@@ -18,6 +19,7 @@ mod routes;
 mod token;
 mod wait;
 
+pub use author::{as_user, author};
 pub use backup::backup_response;
 pub use bulk::{TelemetryJson, log_response};
 pub use extract::{

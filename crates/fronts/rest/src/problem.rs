@@ -26,6 +26,8 @@ pub struct Problem {
 /// The kinds of problem. Their names in `ProblemType` are part of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
+    AccessTokenExists,
+    AccessTokenNotFound,
     AppNameTaken,
     AppNotFound,
     AppOnOtherNode,
@@ -39,6 +41,8 @@ pub enum ProblemKind {
     ConcurrentChange,
     ConfigConflict,
     ConfigNotFound,
+    DataConflict,
+    DataNotFound,
     DeadLetterNotFound,
     DaemonStopped,
     EndpointNotFound,
@@ -48,6 +52,8 @@ pub enum ProblemKind {
     EventsGone,
     NotPullSubscription,
     EventsServedElsewhere,
+    /// The caller is authenticated, but lacks the right.
+    Forbidden,
     HostNotAllowed,
     Internal,
     InvalidBody,
@@ -61,6 +67,9 @@ pub enum ProblemKind {
     MethodNotAllowed,
     CannotRebuild,
     CannotRollBack,
+    NodeInUse,
+    NodeNotFound,
+    NodeUnreachable,
     NothingToSkip,
     OriginNotAllowed,
     OutcomeUnknown,
@@ -103,6 +112,12 @@ impl ProblemKind {
     fn problem_type(self) -> ProblemType {
         use StatusCode as S;
         let (status, name, title, code) = match self {
+            Self::AccessTokenExists => {
+                (S::CONFLICT, "access-token-exists", "The token's name is taken", None)
+            }
+            Self::AccessTokenNotFound => {
+                (S::NOT_FOUND, "access-token-not-found", "There is no such token", None)
+            }
             Self::AppNameTaken => {
                 (S::CONFLICT, "app-name-taken", "The app's name is taken", Some("SYN-0002"))
             }
@@ -137,6 +152,10 @@ impl ProblemKind {
             Self::ConfigNotFound => {
                 (S::NOT_FOUND, "config-not-found", "There is no such configuration", None)
             }
+            Self::DataConflict => {
+                (S::CONFLICT, "data-conflict", "The data cannot be changed now", None)
+            }
+            Self::DataNotFound => (S::NOT_FOUND, "data-not-found", "The slot has no data", None),
             Self::DeadLetterNotFound => {
                 (S::NOT_FOUND, "dead-letter-not-found", "There is no such dead letter", None)
             }
@@ -162,6 +181,7 @@ impl ProblemKind {
                 (S::NOT_FOUND, "event-not-found", "There is no such event", None)
             }
             Self::EventsGone => (S::GONE, "events-gone", "Retention has removed the events", None),
+            Self::Forbidden => (S::FORBIDDEN, "forbidden", "The caller may not do this", None),
             Self::HostNotAllowed => {
                 (S::FORBIDDEN, "host-not-allowed", "The host is not allowed", None)
             }
@@ -200,6 +220,11 @@ impl ProblemKind {
             }
             Self::CannotRollBack => {
                 (S::CONFLICT, "cannot-roll-back", "The release cannot be restored", None)
+            }
+            Self::NodeInUse => (S::CONFLICT, "node-in-use", "The node is in use", None),
+            Self::NodeNotFound => (S::NOT_FOUND, "node-not-found", "There is no such node", None),
+            Self::NodeUnreachable => {
+                (S::SERVICE_UNAVAILABLE, "node-unreachable", "A node is unreachable", None)
             }
             Self::NothingToSkip => {
                 (S::CONFLICT, "nothing-to-skip", "No such event blocks the subscription", None)

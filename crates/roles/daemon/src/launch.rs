@@ -72,6 +72,9 @@ pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Admin
 
 /// Like [`ensure`], but ignores the restart lock. For the command that restarts the daemon.
 pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
+    if data_dir.is_remote() {
+        return connect_remote(data_dir).await;
+    }
     let client = AdminClient::new(&data_dir.socket());
     let mut wait = DaemonWait::new(DAEMON_TIMEOUT);
     loop {
@@ -125,6 +128,9 @@ pub async fn retry_across_restarts<T>(
 /// Returns a client for a daemon that has apps. Restarts a stopped daemon, because its instances
 /// keep running and only a daemon can manage them.
 pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
+    if data_dir.is_remote() {
+        return connect_remote(data_dir).await;
+    }
     let client = AdminClient::new(&data_dir.socket());
     if client.is_up().await {
         return Ok(client);
@@ -151,6 +157,9 @@ pub async fn is_running(
     reporter: &dyn Reporter,
     timeout: Duration,
 ) -> Result<bool> {
+    if data_dir.is_remote() {
+        return connect_remote(data_dir).await.map(|_| true);
+    }
     let mut wait = DaemonWait::new(timeout);
     loop {
         let response = client.probe().await;
@@ -159,6 +168,13 @@ pub async fn is_running(
             Some(daemon) => wait.sleep_or_fail(daemon, reporter).await?,
         }
     }
+}
+
+/// Returns the client of `--context`, once a server has accepted its token.
+async fn connect_remote(data_dir: &DataDir) -> Result<AdminClient> {
+    let client = data_dir.client();
+    client.show_version().await?;
+    Ok(client)
 }
 
 fn warn_on_version_mismatch(version: &str, reporter: &dyn Reporter) {
@@ -203,6 +219,7 @@ async fn spawn_daemon(
     unset: &[OsString],
     overrides: &[(&str, &str)],
 ) -> Result<()> {
+    anyhow::ensure!(!data_dir.is_remote(), "a command with --context cannot start a daemon");
     data_dir.create()?;
     let log_path = data_dir.daemon_log();
     let log = File::options()
@@ -244,6 +261,9 @@ async fn spawn_daemon(
 fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
     let mut command = Command::new(program);
     command
+        // `--context local` may have overridden these.
+        .env_remove("SYNOD_CONTEXT")
+        .env_remove("SYNOD_ACCESS_TOKEN")
         .args(["daemon", "run", "--detached", "--data-dir"])
         .arg(data_dir.path())
         .current_dir(data_dir.path())
@@ -256,6 +276,9 @@ fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
 
 /// Stops the daemon if it has no apps, and waits for it to exit. A foreground daemon keeps running.
 pub async fn shutdown_if_idle(client: &AdminClient, data_dir: &DataDir) -> Result<()> {
+    if data_dir.is_remote() {
+        return Ok(());
+    }
     let daemon = LockFile::holder(&data_dir.lock())?;
     let result = client.shutdown_if_idle().await;
     match result {

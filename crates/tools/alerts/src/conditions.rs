@@ -48,7 +48,7 @@ pub(crate) struct Conditions {
 impl Conditions {
     pub(crate) fn new(data_dir: &DataDir, delay: Duration) -> Self {
         Self {
-            client: AdminClient::new(&data_dir.socket()),
+            client: data_dir.client(),
             data_dir: data_dir.path().to_owned(),
             delay,
             crash_window: delay * 10,

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use synod_base::Backoff;
-use synod_client::AdminClient;
 use synod_datadir::DataDir;
 use synod_diagnose::why::diagnose_app;
 use synod_logs::LogReader;
 use synod_sys::clock::now_ms;
 use synod_task::BoxFuture;
 use synod_telemetry::{Telemetry, TimelineEvent};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::alert::{Alert, AlertId, describe};
@@ -32,6 +32,7 @@ pub struct AlertMonitor {
     state: AlertState,
     /// The state that this daemon last saved. The first poll always saves, to reserve disk space.
     saved: Option<AlertState>,
+    is_sender: Option<watch::Receiver<bool>>,
 }
 
 impl AlertMonitor {
@@ -40,7 +41,14 @@ impl AlertMonitor {
         let state = AlertState::load(&data_dir)
             .inspect_err(|error| tracing::warn!("{error:#}; firing alerts will be sent again"))
             .unwrap_or_default();
-        Self { settings, data_dir, telemetry, state, saved: None }
+        Self { settings, data_dir, telemetry, state, saved: None, is_sender: None }
+    }
+
+    /// Discards notifications while `is_sender` is false. The monitor still tracks the alerts, so
+    /// that it can take over from another server without repeating them.
+    #[must_use]
+    pub fn sending_while(self, is_sender: watch::Receiver<bool>) -> Self {
+        Self { is_sender: Some(is_sender), ..self }
     }
 
     /// Polls and notifies until the future is dropped.
@@ -103,7 +111,7 @@ impl AlertMonitor {
     /// Runs `synod why` for the alert's service, on a blocking thread because it reads log files.
     async fn diagnose(&self, id: &AlertId) -> Option<String> {
         let (app, service) = (id.app.clone()?, id.service()?.to_owned());
-        let client = AdminClient::new(&self.data_dir.socket());
+        let client = self.data_dir.client();
         let reader = LogReader::new(self.data_dir.path());
         let causes = async move {
             timeout(DIAGNOSIS_TIMEOUT, diagnose_app(&client, &reader, &app, Some(&service))).await
@@ -137,6 +145,9 @@ impl AlertMonitor {
 
     /// Sends the notifications in order, until one needs a retry.
     async fn send_queued(&mut self) {
+        if self.is_sender.as_ref().is_some_and(|is_sender| !*is_sender.borrow()) {
+            self.state.unsent.clear();
+        }
         while let Some(alert) = self.state.unsent.front() {
             let error = self.settings.webhook.send(alert).await.err();
             let needs_retry = error.as_ref().is_some_and(|error| !error.is_permanent);

@@ -2,9 +2,11 @@
 
 mod login;
 pub mod manifest;
+mod remote;
 pub mod roster;
 mod routes;
 mod selector;
+mod transport;
 
 use std::error::Error as _;
 use std::path::{Path, PathBuf};
@@ -13,14 +15,14 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use anyhow::{Context, Result};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use synod_api::{ProblemDocument, VersionResponse};
 use synod_etcd_store::EtcdCredentials;
-use synod_http_client::{ByteStream, ClientBody, connect_tls, send_once};
+use synod_http_client::{ByteStream, connect_tls};
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_sys::socket::ShortPath;
@@ -29,6 +31,7 @@ use tokio_rustls::rustls::{self, ClientConfig};
 
 use crate::login::UserLogin;
 use crate::selector::MemberSelector;
+use crate::transport::AdminTransport;
 pub use routes::{AppClient, ResponseFuture, decode_saga};
 pub use selector::MemberCandidate;
 
@@ -44,7 +47,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 /// A client for one daemon or member.
 #[derive(Clone, Debug)]
 pub struct AdminClient {
-    endpoint: AdminEndpoint,
+    endpoint: AdminTransport,
     idempotency_key: Option<String>,
     /// Credentials, used if the member requires them.
     login: Option<Arc<UserLogin>>,
@@ -122,29 +125,6 @@ impl AdminEndpoint {
                 }
             }
         }
-    }
-
-    /// Sends a request on a new connection. The response may have an error status.
-    async fn exchange(
-        &self,
-        spec: &RequestSpec<'_>,
-        token: Option<&HeaderValue>,
-    ) -> Result<Response<Incoming>> {
-        let stream = self.connect().await.map_err(|error| self.connect_failure(&error))?;
-        let mut request = Request::builder()
-            .method(spec.method.clone())
-            .uri(spec.path)
-            .header(http::header::HOST, self.host())
-            .header(http::header::CONTENT_TYPE, "application/json");
-        if let Some(key) = spec.idempotency_key {
-            request = request.header("idempotency-key", key);
-        }
-        if let Some(token) = token {
-            request = request.header(http::header::AUTHORIZATION, token.clone());
-        }
-        let request = request.body(ClientBody::Full(spec.body.clone()));
-        let result = send_once(stream, request.context("failed to build the request")?).await;
-        Ok(result.map_err(|error| self.request_failure(error))?)
     }
 
     /// Returns the value of the `Host` header.
@@ -295,6 +275,10 @@ impl AdminClient {
     }
 
     fn from_endpoint(endpoint: AdminEndpoint) -> Self {
+        Self::from_transport(AdminTransport::Direct(endpoint))
+    }
+
+    fn from_transport(endpoint: AdminTransport) -> Self {
         Self { endpoint, idempotency_key: None, login: None, selector: None }
     }
 
@@ -351,12 +335,7 @@ impl AdminClient {
         {
             response = self.endpoint.exchange(spec, Some(token)).await?;
         }
-        if response.status().is_success() {
-            return Ok(response);
-        }
-        let status = response.status();
-        let bytes = response.into_body().collect().await.map_err(connection_lost)?.to_bytes();
-        Err(response_failure(status, &bytes).into())
+        Self::check_status(response).await
     }
 }
 

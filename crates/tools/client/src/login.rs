@@ -10,7 +10,7 @@ use synod_etcd_store::EtcdCredentials;
 use synod_operation::{Failure, FailureKind};
 use tokio::sync::OnceCell;
 
-use crate::{AdminEndpoint, RequestSpec, connection_lost, response_failure};
+use crate::{AdminTransport, RequestSpec, connection_lost, response_failure};
 
 /// A user's credentials and cached token for one member.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ impl UserLogin {
     }
 
     /// Returns the token, authenticating on first use.
-    pub(crate) async fn token(&self, endpoint: &AdminEndpoint) -> Result<Option<&HeaderValue>> {
+    pub(crate) async fn token(&self, endpoint: &AdminTransport) -> Result<Option<&HeaderValue>> {
         Ok(self.token.get_or_try_init(|| self.authenticate(endpoint)).await?.as_ref())
     }
 
-    async fn authenticate(&self, endpoint: &AdminEndpoint) -> Result<Option<HeaderValue>> {
+    async fn authenticate(&self, endpoint: &AdminTransport) -> Result<Option<HeaderValue>> {
         let EtcdCredentials { name, password } = &self.user;
         let body = Bytes::from(json!({ "name": name, "password": password }).to_string());
         let spec = RequestSpec {

@@ -3,12 +3,14 @@
 //! A method whose name ends in `_json` keeps the response untyped, so that `--output json` prints exactly the fields
 //! that the daemon's release sends. The futures are boxed, so that each decoder is compiled once, in this crate.
 
+mod access;
 mod apps;
 mod certificates;
 mod cluster;
 mod config;
 mod daemon;
 mod events;
+mod nodes;
 mod releases;
 mod sagas;
 mod secrets;

@@ -7,14 +7,27 @@ use std::io::{self, Read};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use synod_client::AdminClient;
+use synod_crypto::AccessToken;
 use synod_operation::{Failure, FailureKind};
 use synod_sys::user;
 
 /// The directory of one daemon. Independent directories are independent daemons.
 #[derive(Clone, Debug)]
-pub struct DataDir(PathBuf);
+pub struct DataDir {
+    path: PathBuf,
+    remote: Option<Arc<RemoteContext>>,
+}
+
+/// The cluster that `--context` selects instead of a local daemon.
+#[derive(Debug)]
+struct RemoteContext {
+    client: AdminClient,
+    images: PathBuf,
+}
 
 impl DataDir {
     /// Returns the given directory, or `$XDG_STATE_HOME/synod`, or `~/.local/state/synod`.
@@ -25,7 +38,46 @@ impl DataDir {
         };
         let path = std::path::absolute(&path)
             .with_context(|| format!("cannot make {} absolute", path.display()))?;
-        Ok(Self(path))
+        Ok(Self { path, remote: None })
+    }
+
+    /// Creates the subdirectory for commands that use the cluster of `token`. No daemon runs there,
+    /// so they cannot mistake local apps for the cluster's. Only the images are shared.
+    pub fn for_cluster(&self, token: AccessToken) -> Result<Self> {
+        let path = self.path.join("contexts").join(synod_base::hex(&token.ca_digest[..8]));
+        let client = AdminClient::remote(token, path.join("servers"))?;
+        let remote = Some(Arc::new(RemoteContext { client, images: self.images() }));
+        let directory = Self { path, remote };
+        self.create()?;
+        directory.create()?;
+        Ok(directory)
+    }
+
+    /// Returns whether this came from [`Self::for_cluster`].
+    #[must_use]
+    pub fn is_remote(&self) -> bool {
+        self.remote.is_some()
+    }
+
+    /// Fails with `--context`, because `action` works on this machine's files or processes.
+    pub fn require_local(&self, action: &str) -> Result<(), Failure> {
+        if !self.is_remote() {
+            return Ok(());
+        }
+        let message = format!(
+            "{action} does not work on a remote cluster; run it on a server, or add `--context \
+             local` to use this machine"
+        );
+        Err(Failure::new(FailureKind::Usage, message))
+    }
+
+    /// Returns a client for this directory's daemon, or for its remote cluster.
+    #[must_use]
+    pub fn client(&self) -> AdminClient {
+        match &self.remote {
+            Some(remote) => remote.client.clone(),
+            None => AdminClient::new(&self.socket()),
+        }
     }
 
     /// Creates the directory, accessible only to this user.
@@ -34,29 +86,29 @@ impl DataDir {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(&self.0)
-            .with_context(|| format!("cannot create the data directory {}", self.0.display()))?;
-        fs::set_permissions(&self.0, Permissions::from_mode(0o700))
-            .with_context(|| format!("cannot restrict {} to its owner", self.0.display()))
+            .create(&self.path)
+            .with_context(|| format!("cannot create the data directory {}", self.path.display()))?;
+        fs::set_permissions(&self.path, Permissions::from_mode(0o700))
+            .with_context(|| format!("cannot restrict {} to its owner", self.path.display()))
     }
 
     /// Rejects a directory that another user owns or has symlinked into the path. Its content would
     /// run with this user's privileges.
     fn check_ownership(&self) -> Result<(), Failure> {
-        for path in self.0.ancestors() {
+        for path in self.path.ancestors() {
             // A missing path has no owner to check.
             let Ok(metadata) = fs::symlink_metadata(path) else { continue };
             if metadata.is_symlink() && !is_trusted(&metadata) {
                 return Err(wrong_owner(path, &metadata));
             }
             let others_may_replace = metadata.mode() & 0o1002 == 0o002;
-            if metadata.is_dir() && path != self.0 && others_may_replace {
-                let (directory, parent) = (self.0.display(), path.display());
+            if metadata.is_dir() && path != self.path && others_may_replace {
+                let (directory, parent) = (self.path.display(), path.display());
                 tracing::warn!(%directory, %parent, "the parent is world-writable, so any user can replace the data directory");
             }
         }
-        match fs::metadata(&self.0) {
-            Ok(metadata) if !is_trusted(&metadata) => Err(wrong_owner(&self.0, &metadata)),
+        match fs::metadata(&self.path) {
+            Ok(metadata) if !is_trusted(&metadata) => Err(wrong_owner(&self.path, &metadata)),
             _ => Ok(()),
         }
     }
@@ -81,14 +133,14 @@ impl DataDir {
     /// Rejects an etcd data directory, where a member would start empty although clients expect the
     /// old data.
     pub fn reject_etcd_data(&self) -> Result<(), Failure> {
-        if !self.0.join("member/wal").exists() || self.store().exists() {
+        if !self.path.join("member/wal").exists() || self.store().exists() {
             return Ok(());
         }
         let message = format!(
             "{} holds the data of etcd, which only etcd can read; nothing was started. Specify \
              an empty directory with --data-dir, and copy the data with `synod migrate` while \
              etcd is running",
-            self.0.display()
+            self.path.display()
         );
         Err(Failure::new(FailureKind::Conflict, message))
     }
@@ -107,18 +159,19 @@ impl DataDir {
         if !other.exists() {
             return Ok(());
         }
-        let message = format!("{} holds {content}; nothing was started; {hint}", self.0.display());
+        let message =
+            format!("{} holds {content}; nothing was started; {hint}", self.path.display());
         Err(Failure::new(FailureKind::Conflict, message))
     }
 
     /// Returns the PBFT member's directory. It is separate from the Raft store's, because their
     /// files look alike.
     pub fn pbft(&self) -> PathBuf {
-        self.0.join("pbft")
+        self.path.join("pbft")
     }
 
     pub fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// Returns all ports of `range`, starting at an offset derived from the path. This avoids
@@ -131,7 +184,7 @@ impl DataDir {
     }
 
     pub fn store(&self) -> PathBuf {
-        self.0.join("store")
+        self.path.join("store")
     }
 
     /// Returns the path of the `--force-new-cluster` report. While it exists, the flag has no
@@ -142,27 +195,27 @@ impl DataDir {
 
     /// Returns the directory for this node's spans, SDK logs, metrics and events.
     pub fn telemetry(&self) -> PathBuf {
-        self.0.join("telemetry")
+        self.path.join("telemetry")
     }
 
     /// Returns the directory of the local cluster with `size` members.
     pub fn members(&self, size: u8) -> PathBuf {
-        self.0.join(format!("members-{size}"))
+        self.path.join(format!("members-{size}"))
     }
 
     /// Returns the file that selects a store other than the embedded one.
     pub(crate) fn store_choice(&self) -> PathBuf {
-        self.0.join("store.url")
+        self.path.join("store.url")
     }
 
     /// Returns the file that caches the external store's members.
     pub(crate) fn store_members(&self) -> PathBuf {
-        self.0.join("store.members")
+        self.path.join("store.members")
     }
 
     /// Returns the file with this machine's node name in a shared store.
     pub fn node(&self) -> PathBuf {
-        self.0.join("node")
+        self.path.join("node")
     }
 
     /// Returns the file with the name of this directory's cluster member.
@@ -172,40 +225,42 @@ impl DataDir {
 
     /// Returns the directory of the image store.
     pub fn images(&self) -> PathBuf {
-        self.0.join("images")
+        self.remote
+            .as_ref()
+            .map_or_else(|| self.path.join("images"), |remote| remote.images.clone())
     }
 
     pub fn socket(&self) -> PathBuf {
-        self.0.join("api.sock")
+        self.path.join("api.sock")
     }
 
     pub fn daemon_log(&self) -> PathBuf {
-        self.0.join("daemon.log")
+        self.path.join("daemon.log")
     }
 
     /// Returns the lock file that the running daemon holds.
     pub fn lock(&self) -> PathBuf {
-        self.0.join("daemon.lock")
+        self.path.join("daemon.lock")
     }
 
     /// Returns the lock file that `synod daemon restart` holds between two daemons.
     pub fn restart_lock(&self) -> PathBuf {
-        self.0.join("restart.lock")
+        self.path.join("restart.lock")
     }
 
     /// Returns the file from which a crashed daemon is restarted.
     pub fn restart_file(&self) -> PathBuf {
-        self.0.join("succession.json")
+        self.path.join("succession.json")
     }
 
     /// Returns the directory of build records.
     pub fn builds(&self) -> PathBuf {
-        self.0.join("builds")
+        self.path.join("builds")
     }
 
     /// Returns the file with the TCP listener's bearer token.
     pub fn token(&self) -> PathBuf {
-        self.0.join("api.token")
+        self.path.join("api.token")
     }
 }
 
@@ -249,7 +304,7 @@ mod tests {
     fn rejects_paths_of_other_users() {
         let home = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| home.path().join(name);
-        let create = |name: &str| DataDir(path(name)).create();
+        let create = |name: &str| DataDir { path: path(name), remote: None }.create();
         create("own/data").expect("it is ours");
         create("own/data").expect("and stays ours");
         symlink(path("own"), path("link")).expect("a link");

@@ -102,6 +102,8 @@ impl SeedRun<'_> {
             .args(&argv[1..])
             .envs(environment)
             // Point the load's own `synod` commands at the copy.
+            .env_remove("SYNOD_CONTEXT")
+            .env_remove("SYNOD_ACCESS_TOKEN")
             .env("SYNOD_DATA_DIR", session.data_dir.path())
             .env("SYNOD_GATEWAY_PORT", "0")
             .env_remove("SYNOD_GATEWAY_LISTEN")

@@ -125,7 +125,7 @@ impl SeedRunner<'_> {
             watchdog.disarm();
             return Err(error);
         }
-        let client = AdminClient::new(&session.data_dir.socket());
+        let client = session.data_dir.client();
         let exit_monitor = ExitMonitor::default();
         let run = SeedRun {
             runner: self,

@@ -26,6 +26,7 @@ use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 use synod_term::Exit;
 
+use super::cluster::ClusterTarget;
 use super::submit::{has_moved, submit};
 use super::{add_secret_notes, read_request, stale_restarts};
 use crate::images::{self, RefreshPolicy};
@@ -33,23 +34,27 @@ use crate::{caller_env, config_sources, lost_data};
 
 pub(super) async fn run(
     session: &CliSession,
-    mut app: App,
+    app: App,
     policy: RefreshPolicy,
     force: bool,
 ) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let stale_builds = builds::stale(&app, data_dir);
-    let image_steps = images::resolver(session, policy).plan(&mut app)?;
     let mut request = read_request(session, app.clone())?;
+    let cluster = ClusterTarget::open(session, &mut request).await?;
+    let image_steps = images::resolver(session, policy).plan(&mut request.apply.app)?;
     let referenced_variables = caller_env::referenced_variables(&app);
     // Without a store, no daemon has run here yet.
-    let mut plan = if StoreChoice::may_have_state(data_dir)? {
+    let mut plan = if cluster.is_some() || StoreChoice::may_have_state(data_dir)? {
         // Omit the digests of stale builds: only rebuilding would show whether their output
         // changes.
         let mut builds = builds::digests(&app)?;
         builds.retain(|name, _| stale_builds.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
         request.apply = ApplyParams { builds, sources, force, ..request.apply };
+        if let Some(cluster) = &cluster {
+            cluster.relocate(&mut request)?;
+        }
         let mut plan = fetch_plan(session, &mut request).await?;
         add_secret_notes(&request, &mut plan);
         plan
@@ -72,8 +77,9 @@ pub(super) async fn run(
 /// Gets the plan from the daemon, or else from its store. Starting a daemon would start every
 /// stored app.
 async fn fetch_plan(session: &CliSession, request: &mut ApplyRequest) -> Result<ApplyPlan> {
-    let client = AdminClient::new(&session.data_dir.socket());
-    if !client.is_up().await
+    let client = session.data_dir.client();
+    if !session.is_cluster()?
+        && !client.is_up().await
         && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
     {
         return plan_from_store(session, request).await;

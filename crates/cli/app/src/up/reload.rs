@@ -14,7 +14,6 @@ use synod_build::builds::{self, BuildPolicy, FileStamps};
 use synod_build::sources;
 use synod_build::watcher::FileWatcher;
 use synod_cli_session::{CliSession, manifest_file};
-use synod_client::AdminClient;
 use synod_document::CONTENT_BYTES_MAX;
 use synod_jobs::Sources;
 use synod_operation::{FailureKind, Interrupts, kind_of};
@@ -269,7 +268,7 @@ impl<'a> AppReloader<'a> {
 
     /// Waits until the daemon responds again. Returns `false` after Ctrl-C.
     async fn wait_for_daemon(&self, interrupts: &mut Interrupts) -> bool {
-        let client = AdminClient::new(&self.session.data_dir.socket());
+        let client = self.session.data_dir.client();
         let is_up = async {
             while !client.is_up().await {
                 tokio::time::sleep(DAEMON_POLL_INTERVAL).await;

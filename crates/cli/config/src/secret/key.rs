@@ -10,7 +10,6 @@ use clap::Subcommand;
 use serde_json::json;
 use synod_api::RootKeyRotationBody;
 use synod_cli_session::{block_on, run_app_command};
-use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_operation::{Failure, FailureKind};
 use synod_secrets::{ROOT_KEY_FILE, RootKeyStatus, RootKeys};
@@ -49,6 +48,7 @@ pub(super) fn run(context: SecretContext<'_>, command: &KeyCommand) -> Result<Ex
 }
 
 fn export(context: SecretContext<'_>, file: &Path) -> Result<Exit> {
+    context.session.data_dir.require_local("`synod secret key export`")?;
     let data_dir = context.session.data_dir.path();
     let keys = RootKeys::load(data_dir)?;
     if keys.is_empty() {
@@ -80,6 +80,7 @@ fn create_private(path: &Path, text: &str) -> io::Result<()> {
 }
 
 async fn import(context: SecretContext<'_>, file: &Path) -> Result<Exit> {
+    context.session.data_dir.require_local("`synod secret key import`")?;
     let keys = match file == Path::new("-") {
         true => RootKeys::read(&mut io::stdin(), file),
         false => RootKeys::read_file(file),
@@ -91,7 +92,7 @@ async fn import(context: SecretContext<'_>, file: &Path) -> Result<Exit> {
     let message = format!("imported the root key {} ({added} new)", keys.ids().join(", "));
     context.report(&json!({ "ids": keys.ids(), "added": added }), &message)?;
     // The import needs no daemon, but a running one knows whether these were the right keys.
-    if let Ok(status) = AdminClient::new(&data_dir.socket()).show_root_key().await {
+    if let Ok(status) = data_dir.client().show_root_key().await {
         warn_unreadable(context, &status);
     }
     Ok(Exit::Success)
@@ -99,7 +100,7 @@ async fn import(context: SecretContext<'_>, file: &Path) -> Result<Exit> {
 
 async fn rotate(context: SecretContext<'_>, body: RootKeyRotationBody) -> Result<Exit> {
     let session = context.session;
-    let was_running = AdminClient::new(&session.data_dir.socket()).is_up().await;
+    let was_running = session.data_dir.client().is_up().await;
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
     let result = client.rotate_root_key(&body).await.and_then(|status| {
         warn_unreadable(context, &status);

@@ -72,6 +72,8 @@ impl InstanceTask {
             self.start_cancelled().await;
             return Ok(None);
         }
+        let Some(assignment) = &self.with_env(assignment).await else { return Ok(None) };
+        let Some(assignment) = &self.localize(assignment).await else { return Ok(None) };
         let resolved = ResolvedService::load(&self.context.data_dir, &assignment.job.spec).await?;
         let run_as = resolved.run_as.as_ref();
         let Some(data_lock) = self.lock_data_dir(assignment, run_as).await? else {
@@ -183,6 +185,9 @@ impl InstanceTask {
         &mut self,
         service: &Service,
     ) -> Result<Option<BTreeMap<String, u16>>, InstanceStartError> {
+        if self.restart.ports.is_some() {
+            return Ok(self.restart.ports.clone());
+        }
         // A fixed port in a container's own namespace cannot collide with another.
         let is_private = |port: &Port| port.number.is_some() && service.has_private_network();
         let (private, requested): (Vec<_>, Vec<_>) =
