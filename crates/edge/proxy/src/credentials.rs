@@ -7,6 +7,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// The reason why a node without credentials refuses the requests of a route.
+pub(crate) const NOT_A_GATEWAY: &str =
+    "only nodes with the label gateway=true apply `auth` and `rate`";
+
 /// The credentials of all routes. `Debug` shows no secret value or private key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

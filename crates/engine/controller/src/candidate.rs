@@ -1,5 +1,7 @@
 //! Leader election for loops that run in one process of the cluster at a time.
 
+mod scoped;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +66,7 @@ impl LoopCandidate {
         let Self { store, name, holder, lease_ttl } = self;
         let mut backoff = StoreBackoff::default();
         loop {
-            let epoch = match self.campaign().await {
+            let epoch = match self.campaign(&format!("{LOOPS_PREFIX}{name}")).await {
                 Ok(epoch) => epoch,
                 Err(error) => {
                     backoff.wait_unless_stopped(error).await?;
@@ -89,9 +91,8 @@ impl LoopCandidate {
     ///
     /// A holder with our own name is an earlier run of this process. Its key is deleted at once,
     /// which fences its writes.
-    async fn campaign(&self) -> Result<Epoch, Error> {
-        let key = format!("{LOOPS_PREFIX}{}", self.name);
-        let mut watcher = RangeWatcher::new(self.store.clone(), SYNOD, [KeyRange::key(&*key)]);
+    async fn campaign(&self, key: &str) -> Result<Epoch, Error> {
+        let mut watcher = RangeWatcher::new(self.store.clone(), SYNOD, [KeyRange::key(key)]);
         loop {
             match watcher.try_next().await?.changes().last() {
                 Some((EventKind::Put, kv)) if *kv.value == *self.holder.as_bytes() => {
@@ -101,7 +102,7 @@ impl LoopCandidate {
                     tracing::debug!(name = self.name, "another process holds the epoch");
                 }
                 Some((EventKind::Delete, _)) | None => {
-                    if let Some(epoch) = self.try_acquire(&key).await? {
+                    if let Some(epoch) = self.try_acquire(key).await? {
                         return Ok(epoch);
                     }
                 }

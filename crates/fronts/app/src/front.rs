@@ -1,20 +1,24 @@
 //! The front that apps reach at `$SYNOD_URL`.
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use axum::{Extension, Router};
+use bytes::BytesMut;
 use synod_agent::{TokenOwner, TokenRegistry};
+use synod_jobs::Jobs;
 use synod_rest::{Problem, ProblemKind, bearer_token, with_defaults};
 use synod_serve::{
     FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
     serve_http,
 };
-use synod_task::{BoxFuture, TaskKind};
+use synod_task::{BoxFuture, TaskKind, Tasks};
 use synod_telemetry::TelemetrySource;
 
 use crate::events::batcher::PublishBatcher;
 use crate::events::fast_path;
+use crate::relay::{AppRelay, CallTarget};
 use crate::router::front_routes;
 use crate::scope::TokenIdentity;
 use crate::state::AppApi;
@@ -32,7 +36,9 @@ type RejectToken = fn(&Request, &'static str) -> Option<Response>;
 /// cannot know a token.
 #[derive(Clone)]
 pub struct AppFront {
-    api: AppApi,
+    /// `None` on a worker.
+    api: Option<AppApi>,
+    tasks: Tasks,
     tokens: TokenRegistry,
     batcher: PublishBatcher,
     router: Router,
@@ -50,20 +56,58 @@ impl AppApi {
         reject: RejectToken,
     ) -> AppFront {
         let router = with_defaults(front_routes(self).merge(extra_routes))
-            .layer(from_fn_with_state((tokens.clone(), self.clone(), reject), authenticate))
+            .layer(from_fn_with_state((tokens.clone(), self.jobs().clone(), reject), authenticate))
             .with_state(());
-        AppFront { api: self.clone(), tokens, batcher: PublishBatcher::default(), router }
+        AppFront {
+            api: Some(self.clone()),
+            tasks: self.tasks().clone(),
+            tokens,
+            batcher: PublishBatcher::default(),
+            router,
+        }
     }
+}
+
+impl AppRelay {
+    /// Like [`AppApi::front`], for a worker. It serves only `extra_routes` itself.
+    #[must_use]
+    pub fn front(
+        &self,
+        tokens: TokenRegistry,
+        jobs: Jobs,
+        extra_routes: Router,
+        reject: RejectToken,
+    ) -> AppFront {
+        let routes = Router::new().route("/v1/{*path}", any(forward)).with_state(self.clone());
+        let router = with_defaults(routes.merge(extra_routes))
+            .layer(from_fn_with_state((tokens.clone(), jobs, reject), authenticate))
+            .with_state(());
+        let (tasks, batcher) = (self.tasks().clone(), PublishBatcher::default());
+        AppFront { api: None, tasks, tokens, batcher, router }
+    }
+}
+
+async fn forward(
+    State(relay): State<AppRelay>,
+    Extension(TokenIdentity { app, instance }): Extension<TokenIdentity>,
+    request: Request,
+) -> Response {
+    let path = request.uri().path().strip_prefix("/v1").unwrap_or_default().to_owned();
+    relay.call(CallTarget { app, instance, path }, request, None).await
 }
 
 impl synod_serve::Front for AppFront {
     fn serve(&self, FrontConnection { mut io, .. }: FrontConnection) -> BoxFuture<'static, ()> {
-        let Self { api, tokens, batcher, router } = self.clone();
+        let Self { api, tasks, tokens, batcher, router } = self.clone();
         Box::pin(async move {
-            let Some(received) = fast_path::serve(&mut io, &api, &tokens, &batcher).await else {
+            let received = match &api {
+                Some(api) => fast_path::serve(&mut io, api, &tokens, &batcher).await,
+                None => Some(BytesMut::new()),
+            };
+            let Some(received) = received else {
                 return;
             };
-            let executor = RequestExecutor::spawning(api.tasks(), REQUEST_TASK);
+            let executor = RequestExecutor::spawning(&tasks, REQUEST_TASK);
             let http2 = Http2Options {
                 connection_window: CONNECTION_WINDOW,
                 ..Http2Options::new(executor)
@@ -72,14 +116,14 @@ impl synod_serve::Front for AppFront {
             let options = HttpOptions { head_timeout: None, http2: Some(http2) };
             let stream = HttpStream::with_prefix(received.into(), io);
             let service = HttpService::from_router(router);
-            serve_http(stream, service, options, Box::pin(api.tasks().cancelled())).await;
+            serve_http(stream, service, options, Box::pin(tasks.cancelled())).await;
         })
     }
 }
 
 /// Attaches the caller's identity to the request, or rejects the request.
 async fn authenticate(
-    State((tokens, api, reject)): State<(TokenRegistry, AppApi, RejectToken)>,
+    State((tokens, jobs, reject)): State<(TokenRegistry, Jobs, RejectToken)>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -100,7 +144,7 @@ async fn authenticate(
     if source.is_none() {
         source = match tokens.verify_app_token(token) {
             Some(app) => {
-                let exists = api.jobs().app_revision(&app).await.is_ok();
+                let exists = jobs.app_revision(&app).await.is_ok();
                 exists.then(|| TelemetrySource { app, ..TelemetrySource::default() })
             }
             None => {

@@ -9,7 +9,9 @@ mod config;
 mod config_feed;
 mod events;
 mod front;
+mod peer_routes;
 mod prefetch;
+mod relay;
 mod router;
 mod sagas;
 mod scope;
@@ -17,6 +19,7 @@ mod state;
 mod subscriptions;
 
 pub use front::AppFront;
+pub use relay::{AppRelay, standby_routes, standby_sender};
 #[cfg(feature = "schema")]
 pub use router::{config_operations, operations};
 pub use state::{AppApi, WAITS_MAX};

@@ -1,10 +1,11 @@
 //! The state that all handlers share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use synod_config::ConfigStore;
 use synod_events::{AppKeyspaces, Projections, Subscriptions};
 use synod_jobs::Jobs;
+use synod_peers::NodeGrants;
 use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
 use synod_store::Store;
@@ -13,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config_feed::ConfigFeeds;
 use crate::prefetch::Prefetcher;
+use crate::relay::AppRelay;
 
 /// The limit on concurrent blocking queries and streams. Each holds a watch or a thread and a few
 /// file descriptors, and operators need only a handful.
@@ -33,6 +35,7 @@ struct AppApiState {
     wait_permits: Arc<Semaphore>,
     prefetcher: Prefetcher,
     config_feeds: Arc<ConfigFeeds>,
+    cluster: OnceLock<(AppRelay, NodeGrants)>,
 }
 
 impl AppApi {
@@ -59,8 +62,18 @@ impl AppApi {
                 wait_permits,
                 prefetcher,
                 config_feeds: Arc::new(config_feeds),
+                cluster: OnceLock::new(),
             }),
         }
+    }
+
+    /// Makes this the API of a cluster's server. Affects only routers that are built afterwards.
+    pub fn join_cluster(&self, relay: AppRelay, grants: NodeGrants) {
+        self.state.cluster.get_or_init(|| (relay, grants));
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&(AppRelay, NodeGrants)> {
+        self.state.cluster.get()
     }
 
     /// Returns the number of open streams and blocking queries.

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use synod_otlp_proto::common::v1::any_value::Value;
 use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 use synod_otlp_proto::resource::v1::Resource;
-use synod_telemetry::{IngestResult, OtlpBatch, Telemetry, TelemetrySource, WRITER_ATTRIBUTE};
+use synod_telemetry::{IngestResult, OtlpBatch, TelemetrySource, WRITER_ATTRIBUTE};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use crate::error::ExportError;
-use crate::forwarder::Forwarder;
 use crate::message::{self, PayloadFormat};
 use crate::signal::OtlpSignal;
+use crate::sink::TelemetrySink;
 
 /// Total size of the requests that are being read or are waiting to be decoded.
 const MEMORY_BUDGET_BYTES: usize = 32 << 20;
@@ -22,20 +22,48 @@ const MEMORY_BUDGET_BYTES: usize = 32 << 20;
 /// A claimed service name is copied into every resource of its request.
 const CLAIMED_NAME_BYTES_MAX: usize = 256;
 
-pub(crate) struct ExportHandler {
-    telemetry: Telemetry,
-    forwarder: Option<Forwarder>,
+pub(crate) struct RequestDecoder {
     /// One permit per buffered byte.
     memory_budget: Semaphore,
     /// Limits decoding to one request at a time, because a decoded request is several times larger.
     decode_permit: Arc<Semaphore>,
 }
 
-impl ExportHandler {
-    pub(crate) fn new(telemetry: Telemetry, forwarder: Option<Forwarder>) -> Self {
+impl RequestDecoder {
+    pub(crate) fn new() -> Self {
         let (memory_budget, decode_permit) =
             (Semaphore::new(MEMORY_BUDGET_BYTES), Arc::new(Semaphore::new(1)));
-        Self { telemetry, forwarder, memory_budget, decode_permit }
+        Self { memory_budget, decode_permit }
+    }
+
+    /// Reads `body`, and passes it to `decode` on a blocking thread.
+    pub(crate) async fn run(
+        &self,
+        body: Body,
+        decode: impl FnOnce(Bytes) -> Result<IngestResult, ExportError> + Send + 'static,
+    ) -> Result<IngestResult, ExportError> {
+        let (received, _reservation) = message::receive(body, &self.memory_budget).await?;
+        let decode_permit = Arc::clone(&self.decode_permit)
+            .acquire_owned()
+            .await
+            .expect("semaphore is never closed");
+        let decode = move || {
+            // Hold the permit until decoding ends, even if the request is cancelled.
+            let _permit = decode_permit;
+            decode(received)
+        };
+        spawn_blocking(decode).await.unwrap_or(Err(ExportError::Internal))
+    }
+}
+
+pub(crate) struct ExportHandler {
+    sink: TelemetrySink,
+    decoder: RequestDecoder,
+}
+
+impl ExportHandler {
+    pub(crate) fn new(sink: TelemetrySink) -> Self {
+        Self { sink, decoder: RequestDecoder::new() }
     }
 
     /// Reads `body`, gets its message with `extract`, and stores and forwards the batch.
@@ -47,23 +75,13 @@ impl ExportHandler {
         body: Body,
         extract: impl FnOnce(Bytes) -> Result<Bytes, ExportError> + Send + 'static,
     ) -> Result<IngestResult, ExportError> {
-        let (received, _reservation) = message::receive(body, &self.memory_budget).await?;
-        let decode_permit = Arc::clone(&self.decode_permit)
-            .acquire_owned()
-            .await
-            .expect("semaphore is never closed");
-        let (telemetry, forwarder) = (self.telemetry.clone(), self.forwarder.clone());
-        let decode_and_store = move || {
-            // Hold the permit until decoding ends, even if the request is cancelled.
-            let _permit = decode_permit;
+        let sink = self.sink.clone();
+        let decode_and_store = move |received| {
             let mut batch = signal.decode(format, &extract(received)?)?;
             let source = source.map(|source| apply_source(&mut batch, source));
-            if let Some(forwarder) = forwarder {
-                forwarder.forward(&batch);
-            }
-            Ok(telemetry.ingest(source.as_ref(), batch))
+            Ok(sink.ingest(source.as_ref(), batch))
         };
-        spawn_blocking(decode_and_store).await.unwrap_or(Err(ExportError::Internal))
+        self.decoder.run(body, decode_and_store).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! Forwards received telemetry to an external OTLP backend.
+//! Forwards received telemetry to an external OTLP backend, or to a server of the cluster.
 //!
 //! Forwarding never blocks ingestion. Each signal has a queue of bounded size and one request in
 //! flight, which may combine several batches. A request that is too large for the backend is split
@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{self, sleep_until, timeout};
 
 use crate::backend::{ForwardError, OtlpBackend};
+use crate::destination::Destination;
 use crate::retry::{self, FailedAttempt, RetryDecision};
 use crate::signal::OtlpSignal;
 use crate::wire;
@@ -45,6 +46,8 @@ pub struct Forwarder(Arc<BTreeMap<OtlpSignal, SignalQueue>>);
 
 #[derive(Default)]
 struct SignalQueue {
+    /// The name of the destination in log messages.
+    receiver: String,
     state: Mutex<QueueState>,
     notify: Notify,
     warnings: LogThrottle,
@@ -59,6 +62,14 @@ struct QueueState {
     dropped: u64,
     /// Whether a batch was dropped since the last request was removed.
     has_overflowed: bool,
+}
+
+pub(crate) fn encode_batch(batch: &OtlpBatch) -> Vec<u8> {
+    match batch {
+        OtlpBatch::Logs(resources) => encode(resources),
+        OtlpBatch::Metrics(resources) => encode(resources),
+        OtlpBatch::Traces(resources) => encode(resources),
+    }
 }
 
 /// Encodes an export request. For every signal, it consists of the repeated field 1.
@@ -76,7 +87,12 @@ impl Forwarder {
     /// Sends to `backend` until `tasks` are cancelled.
     #[must_use]
     pub fn start(backend: &OtlpBackend, tasks: &Tasks) -> Self {
-        let queues = OtlpSignal::ALL.map(|signal| (signal, SignalQueue::default()));
+        Self::spawn(&Destination::Backend(Box::new(backend.clone())), tasks)
+    }
+
+    pub(crate) fn spawn(backend: &Destination, tasks: &Tasks) -> Self {
+        let queue = || SignalQueue { receiver: backend.to_string(), ..SignalQueue::default() };
+        let queues = OtlpSignal::ALL.map(|signal| (signal, queue()));
         let forwarder = Self(Arc::new(queues.into()));
         for signal in OtlpSignal::ALL {
             let (forwarder, backend, owned_tasks) =
@@ -88,12 +104,11 @@ impl Forwarder {
 
     /// Queues a copy of `batch`, or drops it if the queue is full.
     pub fn forward(&self, batch: &OtlpBatch) {
-        let signal = OtlpSignal::from_batch(batch);
-        let bytes = match batch {
-            OtlpBatch::Logs(resources) => encode(resources),
-            OtlpBatch::Metrics(resources) => encode(resources),
-            OtlpBatch::Traces(resources) => encode(resources),
-        };
+        self.enqueue(OtlpSignal::from_batch(batch), &encode_batch(batch));
+    }
+
+    /// Returns false if the queue is full.
+    pub(crate) fn enqueue(&self, signal: OtlpSignal, bytes: &[u8]) -> bool {
         let queue = &self.0[&signal];
         let mut state = queue.lock();
         let queued_bytes: usize = state.requests.iter().map(Vec::len).sum();
@@ -101,19 +116,21 @@ impl Forwarder {
         if queued_bytes == 0 || queued_bytes + bytes.len() <= QUEUED_BYTES_MAX {
             match state.requests.back_mut() {
                 Some(last) if last.len() + bytes.len() <= JOINED_BYTES_MAX => last.extend(bytes),
-                _ => state.requests.push_back(bytes),
+                _ => state.requests.push_back(bytes.to_vec()),
             }
             queue.notify.notify_one();
+            true
         } else {
-            state.dropped += signal.record_count(&bytes);
+            state.dropped += signal.record_count(bytes);
             state.has_overflowed = true;
             if queue.warnings.allow(Instant::now()).is_some() {
-                state.log_dropped(signal);
+                state.log_dropped(signal, &queue.receiver);
             }
+            false
         }
     }
 
-    async fn run(&self, signal: OtlpSignal, backend: OtlpBackend, tasks: &Tasks) {
+    async fn run(&self, signal: OtlpSignal, backend: Destination, tasks: &Tasks) {
         let queue = &self.0[&signal];
         let mut exporter = SignalExporter {
             signal,
@@ -132,7 +149,7 @@ impl Forwarder {
             while let Some(request) = queue.pop() {
                 exporter.deliver(request.into()).await;
             }
-            queue.lock().log_dropped(signal);
+            queue.lock().log_dropped(signal, &queue.receiver);
         }
     }
 }
@@ -151,10 +168,10 @@ impl SignalQueue {
 }
 
 impl QueueState {
-    fn log_dropped(&mut self, signal: OtlpSignal) {
+    fn log_dropped(&mut self, signal: OtlpSignal, receiver: &str) {
         let dropped = std::mem::take(&mut self.dropped);
         if dropped > 0 {
-            tracing::warn!(%signal, dropped, "the OTLP backend cannot keep up; dropping telemetry");
+            tracing::warn!(%signal, dropped, "{receiver} cannot keep up; dropping telemetry");
         }
     }
 }
@@ -163,7 +180,7 @@ impl QueueState {
 struct SignalExporter<'a> {
     signal: OtlpSignal,
     queue: &'a SignalQueue,
-    backend: OtlpBackend,
+    backend: Destination,
     backend_warnings: LogThrottle,
     tasks: &'a Tasks,
     /// The shutdown deadline, set when the daemon starts to stop.
@@ -205,7 +222,7 @@ impl SignalExporter<'_> {
             last_reason = Some(reason);
         }
         if let Some(reason) = last_reason {
-            tracing::warn!(%signal, dropped, reason, "failed to forward some telemetry to the OTLP backend");
+            tracing::warn!(%signal, dropped, reason, "failed to forward some telemetry to {}", self.backend);
         }
     }
 
@@ -222,12 +239,12 @@ impl SignalExporter<'_> {
             let response = self.attempt(request).await;
             let Err(ForwardError::Transient { reason, retry_after }) = &response else {
                 if retries > QUIET_RETRIES && response.is_ok() {
-                    tracing::info!(%signal, retries, "the OTLP backend is available again");
+                    tracing::info!(%signal, retries, "{} is available again", self.backend);
                 }
                 return response;
             };
             if retries == QUIET_RETRIES {
-                tracing::warn!(%signal, reason, "the OTLP backend is unavailable; buffering telemetry");
+                tracing::warn!(%signal, reason, "{} is unavailable; buffering telemetry", self.backend);
             }
             let decision = retry::decide(FailedAttempt {
                 retries,

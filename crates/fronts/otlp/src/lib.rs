@@ -15,8 +15,11 @@
 //! | `POST /v1/metrics`, `/opentelemetry.proto.collector.metrics.v1.MetricsService/Export` | `ExportMetricsServiceRequest` |
 //! | `POST /v1/traces`, `/opentelemetry.proto.collector.trace.v1.TraceService/Export` | `ExportTraceServiceRequest` |
 
+mod attributes;
 mod backend;
+mod cluster;
 mod decoded_size;
+mod destination;
 mod error;
 mod export_handler;
 mod forwarder;
@@ -25,10 +28,12 @@ mod http_api;
 mod json;
 mod lenient;
 mod message;
+mod peer_routes;
 pub mod platform;
 mod retry;
 mod schema;
 mod signal;
+mod sink;
 mod wire;
 
 use std::sync::Arc;
@@ -40,7 +45,9 @@ use axum::routing::post;
 use synod_telemetry::Telemetry;
 
 pub use backend::{OtlpBackend, OtlpEndpoint};
+pub use cluster::{ClusterTelemetry, ServerTelemetry};
 pub use forwarder::Forwarder;
+pub use sink::TelemetrySink;
 
 use error::ExportError;
 use export_handler::ExportHandler;
@@ -50,7 +57,12 @@ use signal::OtlpSignal;
 /// [`TelemetrySource`](synod_telemetry::TelemetrySource) request extension. Received batches also
 /// go to `forwarder`, if set.
 pub fn router(telemetry: Telemetry, forwarder: Option<Forwarder>) -> Router {
-    let handler = Arc::new(ExportHandler::new(telemetry, forwarder));
+    sink_router(TelemetrySink::Local(telemetry, forwarder))
+}
+
+/// Like [`router`], for any sink.
+pub fn sink_router(sink: TelemetrySink) -> Router {
+    let handler = Arc::new(ExportHandler::new(sink));
     OtlpSignal::ALL.into_iter().fold(Router::new(), |router, signal| {
         let (http_handler, grpc_handler) = (Arc::clone(&handler), Arc::clone(&handler));
         let http = move |request: Request| http_api::handle(http_handler, signal, request);

@@ -1,6 +1,5 @@
 //! Converts what Synod itself measures to OTLP, and records it beside the telemetry of apps.
 
-mod attributes;
 mod call_spans;
 mod metrics;
 mod request_spans;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Result;
+use synod_app::{AppRelay, standby_sender};
 use synod_caller::{CallTracer, ServiceClient};
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_registry::{AddressCache, AddressStore};
@@ -20,14 +21,18 @@ pub(crate) async fn start(
     store_handle: &StoreHandle,
     now_ms: fn() -> u64,
     tracer: CallTracer,
+    relay: Option<&AppRelay>,
     app_server: &AppServer,
     tasks: &Tasks,
 ) -> Result<(Subscriptions, Sagas)> {
     let store = Arc::clone(&store_handle.store);
     let has_streams = store.capabilities().streams;
     let keyspaces = AppKeyspaces::new(Arc::clone(&store));
-    let subscriptions = Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms))
+    let mut subscriptions = Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms))
         .with_tracer(tracer.clone());
+    if let Some(relay) = relay {
+        subscriptions = subscriptions.in_cluster(relay.remote_status());
+    }
     let sagas = Sagas::new(Arc::clone(&store), Arc::new(now_ms))
         .with_uptime(boot_id()?, Arc::new(uptime_ms));
     if !has_streams {
@@ -38,7 +43,9 @@ pub(crate) async fn start(
     tasks.spawn(TaskKind::long_running("addresses-of-listeners"), addresses.publish(sender));
     let cache = AddressCache::new(receiver);
     let address = move |app: &str, to: &Listener| cache.service(app, &to.service, &to.port);
-    let client = ServiceClient::new(Arc::new(address)).with_tracer(tracer);
+    let client = ServiceClient::new(Arc::new(address))
+        .with_tracer(tracer)
+        .with_node_sender(store_handle.peers.clone().map(standby_sender));
     let transport = synod_events::http_transport(client.clone());
     let mut deliveries = subscriptions.delivery_service(&store_handle.node, transport);
     deliveries.extension = sagas.app_extension(synod_sagas::http_transport(client));

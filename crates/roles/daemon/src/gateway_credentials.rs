@@ -3,37 +3,57 @@
 //! Routes reach the gateway through the store, and a route without its secret refuses all requests.
 //! A secret therefore arrives before the route that names it, and leaves after it.
 
+mod cluster;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use synod_certificates::{Certificates, ServedCertificates};
-use synod_controller::{ControlKeyspace, RangeWatcher, list};
+use synod_controller::{RangeWatcher, list};
 use synod_http::GatewayControl;
 use synod_jobs::{AppRecord, keys};
+use synod_peers::Peers;
 use synod_proxy::{DataPlaneView, GatewayCertificate, GatewayCredentials, GatewaySecret};
 use synod_secrets::{SecretError, SecretStore};
 use synod_spec::Route;
-use synod_store::{BoxFuture, Error as StoreError, KeyRange, KeyValue, Revision, SYNOD};
-use tokio::sync::Mutex;
+use synod_store::{BoxFuture, Error as StoreError, KeyRange, KeyValue, Revision, SYNOD, Store};
+use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
+
+use crate::store_handle::StoreHandle;
 
 /// The time between reads while a secret is unreadable or about to leave. The import of a root key
 /// changes no key of the store.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between a worker's fetches, in case it has missed a server's notification.
+const FETCH_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest wait for the gateway to confirm a change.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct CredentialSync {
-    control: ControlKeyspace,
-    secrets: SecretStore,
-    certificates: Certificates,
+    store: Arc<dyn Store>,
+    peers: Option<Peers>,
+    /// `None` on a worker, which cannot decrypt.
+    source: Option<CredentialSource>,
     view: Arc<DataPlaneView>,
     /// Held during a refresh, so that an older read cannot replace a newer one.
-    names: Mutex<SecretNames>,
+    state: Mutex<SyncState>,
 }
 
+pub(crate) struct CredentialSource {
+    pub(crate) secrets: SecretStore,
+    pub(crate) certificates: Certificates,
+}
+
+#[derive(Default)]
+struct SyncState {
+    names: SecretNames,
+    credentials: GatewayCredentials,
+}
+
+#[derive(Default)]
 struct RefreshOutcome {
     /// The last change of an app that uses credentials, if there is such an app.
     routes_revision: Option<Revision>,
@@ -43,13 +63,12 @@ struct RefreshOutcome {
 
 impl CredentialSync {
     pub(crate) fn new(
-        control: ControlKeyspace,
-        secrets: SecretStore,
-        certificates: Certificates,
+        store_handle: &StoreHandle,
+        source: Option<CredentialSource>,
         view: DataPlaneView,
     ) -> Arc<Self> {
-        let (view, names) = (Arc::new(view), Mutex::default());
-        Arc::new(Self { control, secrets, certificates, view, names })
+        let (store, peers) = (Arc::clone(&store_handle.store), store_handle.peers.clone());
+        Arc::new(Self { store, peers, source, view: Arc::new(view), state: Mutex::default() })
     }
 
     pub(crate) fn view(&self) -> &Arc<DataPlaneView> {
@@ -58,31 +77,61 @@ impl CredentialSync {
 
     /// Publishes the credentials after each change. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let store = self.control.store().clone();
+        let store = Arc::clone(&self.store);
         let mut apps = RangeWatcher::new(store, SYNOD, [KeyRange::prefix(keys::APPS)]);
-        let (mut served, mut secrets) = (self.certificates.served(), None);
+        let mut served = self.source.as_ref().map(|source| source.certificates.served());
+        let mut nodes = self.peers.as_ref().map(|peers| peers.directory().subscribe());
+        let (mut secrets, mut acknowledged) = (None, ServedCertificates::default());
         let (mut unconfirmed, mut needs_reload) = (None, false);
         loop {
             tokio::select! {
                 biased;
-                () = self.view.credentials().wait_until_applied(), if unconfirmed.is_some() => {
-                    self.certificates.acknowledge(&unconfirmed.take().unwrap_or_default());
+                () = self.acknowledge(unconfirmed.as_ref(), &acknowledged) => {
+                    acknowledged = unconfirmed.take().unwrap_or_default();
                     continue;
                 }
                 _ = apps.next() => {}
-                _ = served.changed() => {}
+                () = next_value(&mut served) => {}
+                () = next_value(&mut nodes) => {}
                 () = next_change(&mut secrets) => {}
                 () = sleep(RELOAD_INTERVAL), if needs_reload => {}
+                () = sleep(FETCH_INTERVAL), if self.source.is_none() && self.is_gateway() => {}
             }
             needs_reload = true;
             // The watchers log the store's failures.
             let Ok(outcome) = self.refresh().await else { continue };
-            if outcome.routes_revision.is_some() && secrets.is_none() {
-                let Ok(watcher) = self.secrets.watch().await else { continue };
+            if outcome.routes_revision.is_some()
+                && secrets.is_none()
+                && let Some(source) = &self.source
+            {
+                let Ok(watcher) = source.secrets.watch().await else { continue };
                 secrets = Some(watcher);
             }
             (unconfirmed, needs_reload) = (Some(outcome.served), outcome.needs_reload);
         }
+    }
+
+    /// Tells the issuers once the gateways use `served`. Without it, never returns.
+    async fn acknowledge(
+        &self,
+        served: Option<&ServedCertificates>,
+        previous: &ServedCertificates,
+    ) {
+        let (Some(served), Some(source)) = (served, &self.source) else { return pending().await };
+        self.view.credentials().wait_until_applied().await;
+        if served != previous {
+            self.sync_other_gateways().await;
+        }
+        source.certificates.acknowledge(served);
+    }
+
+    async fn sync_own_gateway(&self) -> bool {
+        let confirmed = async {
+            let Ok(revision) = self.push().await else { return false };
+            let revision = revision.unwrap_or_default();
+            self.view.routed().wait_for(|routed| *routed >= revision).await.is_ok()
+        };
+        timeout(CONFIRM_TIMEOUT, confirmed).await.unwrap_or(false)
     }
 
     /// Publishes the store's current credentials, and waits until every gateway process has them.
@@ -97,43 +146,74 @@ impl CredentialSync {
 
     fn refresh(&self) -> BoxFuture<'_, Result<RefreshOutcome, StoreError>> {
         Box::pin(async move {
-            let mut names = self.names.lock().await;
-            let mut apps =
-                list(&**self.control.store(), SYNOD, &[KeyRange::prefix(keys::APPS)]).await?;
-            apps.kvs.retain(|kv| self.control.is_supported() && may_use_credentials(kv));
-            let named = apps.kvs.iter().flat_map(|kv| named_secrets(kv));
-            let mut needs_reload =
-                names.update(named, apps.revision, *self.view.applied().borrow());
-            let mut served = ServedCertificates::default();
-            if !apps.kvs.is_empty() {
-                ignore_unreadable(self.certificates.reload().await)?;
-                served = self.certificates.served().borrow().clone().unwrap_or_default();
-            }
-            let mut credentials = tls_credentials(served.clone());
-            for (app, names) in names.by_app() {
-                let values = ignore_unreadable(self.secrets.reveal_all(app, &names).await)?;
-                needs_reload |= values.len() < names.len();
-                for (name, current, previous) in values {
-                    let previous = previous.map(|value| value.as_bytes().to_vec());
-                    let secret = GatewaySecret { current: current.as_bytes().to_vec(), previous };
-                    credentials.insert_secret(app, &name, secret);
+            let mut state = self.state.lock().await;
+            let is_gateway = self.is_gateway();
+            if !is_gateway {
+                self.view.credentials().publish(GatewayCredentials::default());
+                if self.source.is_none() {
+                    *state = SyncState::default();
+                    return Ok(RefreshOutcome::default());
                 }
             }
-            self.view.credentials().publish(credentials);
-            let routes_revision = apps.kvs.iter().map(|kv| kv.mod_revision).max();
-            Ok(RefreshOutcome { routes_revision, served, needs_reload })
+            let outcome = self.load(&mut state).await?;
+            if is_gateway {
+                self.view.credentials().publish(state.credentials.clone());
+            }
+            Ok(outcome)
         })
+    }
+
+    async fn load(&self, state: &mut SyncState) -> Result<RefreshOutcome, StoreError> {
+        let SyncState { names, credentials } = state;
+        let mut apps = list(&*self.store, SYNOD, &[KeyRange::prefix(keys::APPS)]).await?;
+        let has_secrets = self.peers.is_some() || self.store.capabilities().keyspaces;
+        apps.kvs.retain(|kv| has_secrets && may_use_credentials(kv));
+        let named = apps.kvs.iter().flat_map(|kv| named_secrets(kv));
+        let needs_reload = names.update(named, apps.revision, *self.view.applied().borrow());
+        let routes_revision = apps.kvs.iter().map(|kv| kv.mod_revision).max();
+        let mut outcome =
+            RefreshOutcome { routes_revision, needs_reload, ..RefreshOutcome::default() };
+        *credentials = match (&self.source, &self.peers) {
+            (Some(source), _) => source.decrypt(names, &mut outcome).await?,
+            (None, Some(peers)) if routes_revision.is_some() || needs_reload => {
+                cluster::fetch(peers, names, credentials).await?
+            }
+            (None, _) => GatewayCredentials::default(),
+        };
+        Ok(outcome)
+    }
+}
+
+impl CredentialSource {
+    async fn decrypt(
+        &self,
+        names: &SecretNames,
+        outcome: &mut RefreshOutcome,
+    ) -> Result<GatewayCredentials, StoreError> {
+        if outcome.routes_revision.is_some() {
+            ignore_unreadable(self.certificates.reload().await)?;
+            outcome.served = self.certificates.served().borrow().clone().unwrap_or_default();
+        }
+        let mut credentials = tls_credentials(outcome.served.clone());
+        for (app, names) in names.by_app() {
+            let values = ignore_unreadable(self.secrets.reveal_all(app, &names).await)?;
+            outcome.needs_reload |= values.len() < names.len();
+            for (name, current, previous) in values {
+                let previous = previous.map(|value| value.as_bytes().to_vec());
+                let secret = GatewaySecret { current: current.as_bytes().to_vec(), previous };
+                credentials.insert_secret(app, &name, secret);
+            }
+        }
+        Ok(credentials)
     }
 }
 
 impl GatewayControl for CredentialSync {
     fn sync(&self) -> BoxFuture<'_, bool> {
-        let confirmed = async {
-            let Ok(revision) = self.push().await else { return false };
-            let revision = revision.unwrap_or_default();
-            self.view.routed().wait_for(|routed| *routed >= revision).await.is_ok()
-        };
-        Box::pin(async { timeout(CONFIRM_TIMEOUT, confirmed).await.unwrap_or(false) })
+        Box::pin(async {
+            let (own, others) = tokio::join!(self.sync_own_gateway(), self.sync_other_gateways());
+            own && others
+        })
     }
 
     fn confinement_error(&self) -> Option<String> {
@@ -172,6 +252,13 @@ fn ignore_unreadable<T: Default>(result: Result<T, SecretError>) -> Result<T, St
     match result {
         Err(SecretError::Store(error)) => Err(error),
         result => Ok(result.unwrap_or_default()),
+    }
+}
+
+async fn next_value<T>(receiver: &mut Option<watch::Receiver<T>>) {
+    let Some(receiver) = receiver else { return pending().await };
+    if receiver.changed().await.is_err() {
+        pending().await
     }
 }
 

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use synod_agent::UsageReader;
+use synod_otlp::TelemetrySink;
 use synod_otlp::platform::{record_traffic, record_usage};
 use synod_proxy::DataPlaneView;
 use synod_task::Tasks;
-use synod_telemetry::{ServiceCounter, Telemetry};
+use synod_telemetry::ServiceCounter;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// Long enough that a week of samples fits beside the services' own metrics.
@@ -17,7 +18,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) async fn run(
     view: Arc<DataPlaneView>,
     usage_reader: UsageReader,
-    telemetry: Telemetry,
+    telemetry: TelemetrySink,
     tasks: Tasks,
 ) {
     let start = SystemTime::now();

@@ -14,10 +14,12 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
-use http::{Method, Request, Uri};
+use http::{Method, Request, Response, Uri};
+use hyper::body::Incoming;
 use synod_http_client::{ClientBody, ConnectionPool, ReadBodyError, SendError, read_body};
 use synod_spec::Listener;
 use synod_sys::clock::unix_time;
+use synod_task::BoxFuture;
 
 pub use span::{CallSpan, SpanAttributes, SpanDescription, SpanValue};
 pub use trace_origin::{AttemptTrace, TraceOrigin};
@@ -39,12 +41,21 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Returns the stable address of a service's port in an app, or `None` if it has none yet.
 pub type AddressResolver = Arc<dyn Fn(&str, &Listener) -> Option<SocketAddr> + Send + Sync>;
 
+/// Has the named node send a request to one of its local addresses.
+pub type NodeSender = Arc<
+    dyn Fn(&str, Request<ClientBody>) -> BoxFuture<'static, Result<Response<Incoming>, SendError>>
+        + Send
+        + Sync,
+>;
+
 /// Calls services. Clones share a connection pool.
 #[derive(Clone)]
 pub struct ServiceClient {
     pool: ConnectionPool,
     resolver: AddressResolver,
     tracer: CallTracer,
+    node_sender: Option<NodeSender>,
+    node: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug)]
@@ -90,12 +101,29 @@ pub enum CallBody {
 impl ServiceClient {
     #[must_use]
     pub fn new(resolver: AddressResolver) -> Self {
-        Self { pool: ConnectionPool::new(IDLE_TIMEOUT), resolver, tracer: CallTracer::default() }
+        Self {
+            pool: ConnectionPool::new(IDLE_TIMEOUT),
+            resolver,
+            tracer: CallTracer::default(),
+            node_sender: None,
+            node: None,
+        }
     }
 
     #[must_use]
     pub fn with_tracer(self, tracer: CallTracer) -> Self {
         Self { tracer, ..self }
+    }
+
+    #[must_use]
+    pub fn with_node_sender(self, node_sender: Option<NodeSender>) -> Self {
+        Self { node_sender, ..self }
+    }
+
+    /// Returns a client for addresses on `node`, which it reaches through the [`NodeSender`].
+    #[must_use]
+    pub fn on_node(&self, node: &str) -> Self {
+        Self { node: Some(node.into()), ..self.clone() }
     }
 
     /// Returns the stable address of a service's port.
@@ -151,7 +179,11 @@ impl ServiceClient {
         to: &Listener,
         response_bytes_max: usize,
     ) -> CallOutcome {
-        let response = match self.pool.send(request).await {
+        let response = match (&self.node_sender, &self.node) {
+            (Some(send), Some(node)) => send(node, request),
+            _ => self.pool.send(request),
+        };
+        let response = match response.await {
             Ok(response) => response,
             // The gateway is temporarily unreachable.
             Err(SendError::NotSent { reason }) => return CallOutcome::Unavailable { reason },

@@ -1,5 +1,7 @@
 //! Delivers the events of all apps on a node.
 
+mod ownership;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,15 +20,20 @@ use crate::rebuilds::RebuildController;
 use crate::transport::PushTransport;
 use crate::{AppKeyspaces, retention, schedules, timers};
 
+pub use ownership::APP_OWNERS;
+
 /// The capacity of a dispatcher's request channel. Requests are handled without blocking.
 const REQUEST_QUEUE_LEN: usize = 64;
 
 /// Runs a dispatcher, timers, schedules and retention for each app that uses events.
+#[derive(Clone)]
 pub struct DeliveryService {
     pub store: Arc<dyn Store>,
     pub keyspaces: AppKeyspaces,
     /// The local node. Its daemon serves the apps whose `up` ran there.
     pub node: String,
+    /// In a cluster, the servers instead compete for each app.
+    pub is_clustered: bool,
     pub transport: PushTransport,
     pub now_ms: UnixClock,
     pub extension: AppExtension,
@@ -42,11 +49,14 @@ pub struct LocalApp {
     /// The newest manifest.
     pub app: watch::Receiver<Arc<App>>,
     pub keyspace: KeyspaceId,
+    /// In a cluster, its transactions fail once another server has taken over the app.
+    pub store: Arc<dyn Store>,
     /// Cancelled when the app or the daemon stops.
     pub tasks: Tasks,
 }
 
 /// The handle of an app's delivery task.
+#[derive(Clone)]
 struct AppTask {
     app: watch::Sender<Arc<App>>,
     tasks: Tasks,
@@ -67,7 +77,15 @@ impl DeliveryService {
                     () = backoff.wait() => {}
                 }
             }
-            let mut local_apps = NodeAppsWatch::new(Arc::clone(&self.store), &self.node);
+            let mut local_apps = if self.is_clustered {
+                tasks.spawn(
+                    TaskKind::long_running("keyspaces-of-apps"),
+                    self.keyspaces.clone().follow(),
+                );
+                NodeAppsWatch::all(Arc::clone(&self.store))
+            } else {
+                NodeAppsWatch::new(Arc::clone(&self.store), &self.node)
+            };
             let mut keyspaces = self.keyspaces.subscribe();
             let mut apps: BTreeMap<String, Arc<AppRecord>> = BTreeMap::new();
             let mut running: BTreeMap<String, AppTask> = BTreeMap::new();
@@ -117,30 +135,45 @@ impl DeliveryService {
     }
 
     fn spawn_app(&self, app: Arc<App>, tasks: Tasks) -> AppTask {
+        let task = AppTask { app: watch::Sender::new(app), tasks, is_down: Arc::default() };
+        let serve = match self.is_clustered {
+            false => self.serve(&task),
+            true => Box::pin(self.clone().serve_while_owner(task.clone())),
+        };
+        task.tasks.spawn_boxed(TaskKind::transient("events-of-app").graceful(), serve);
+        task
+    }
+
+    /// Registers the app's dispatcher, and returns the future that runs all of the app's work.
+    fn serve(&self, AppTask { app, tasks, is_down }: &AppTask) -> BoxFuture<'static, ()> {
         let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_LEN);
-        self.dispatchers.set(&app.name, Some(requests));
-        let name = app.name.clone();
-        let (app, manifests) = watch::channel(app);
+        let (name, manifests) = (app.borrow().name.clone(), app.subscribe());
+        self.dispatchers.set(&name, Some(requests));
+        let server = self.is_clustered.then(|| self.node.clone());
         let (store, keyspaces) = (Arc::clone(&self.store), self.keyspaces.clone());
         let (transport, now_ms) = (Arc::clone(&self.transport), Arc::clone(&self.now_ms));
         let (dispatchers, extension) = (self.dispatchers.clone(), Arc::clone(&self.extension));
         let shutdown = tasks.child();
-        let is_down = Arc::new(AtomicBool::new(false));
         let keep_leases = {
-            let (shutdown, is_down) = (tasks.child(), Arc::clone(&is_down));
+            let (shutdown, is_down) = (tasks.child(), Arc::clone(is_down));
             async move {
                 shutdown.cancelled().await;
                 !is_down.load(Ordering::Acquire)
             }
         };
-        tasks.spawn(TaskKind::transient("events-of-app").graceful(), async move {
+        Box::pin(async move {
             let Some(keyspace) = open_keyspace(&keyspaces, &name, &shutdown).await else { return };
             let clock = monotonic_clock(&now_ms);
-            let local_app = LocalApp { app: manifests.clone(), keyspace, tasks: shutdown.child() };
+            let local_app = LocalApp {
+                app: manifests.clone(),
+                keyspace,
+                store: Arc::clone(&store),
+                tasks: shutdown.child(),
+            };
             let extension = extension(local_app);
             let context =
                 DispatchContext::new(&name, keyspace, Arc::clone(&store), transport, clock);
-            let rebuilds = RebuildController::new(&name, keyspace, &store, &dispatchers);
+            let rebuilds = RebuildController::new(&name, keyspace, &store, &dispatchers, server);
             let Some(views) = rebuilds.spawn(manifests.clone(), &shutdown).await else { return };
             let dispatcher = Dispatcher::new(context).run(views, receiver, keep_leases);
             let background = async {
@@ -152,8 +185,7 @@ impl DeliveryService {
                 }
             };
             tokio::join!(dispatcher, background, extension);
-        });
-        AppTask { app, tasks, is_down }
+        })
     }
 }
 

@@ -38,7 +38,8 @@ async fn push(client: &ServiceClient, request: &PushRequest) -> PushResult {
         response_bytes_max: RESPONSE_BYTES_MAX,
         trace: traced_push(request),
     };
-    match client.post(address, target, call).await {
+    let remote = rebuild_subscription::standby_node(target).map(|node| client.on_node(node));
+    match remote.as_ref().unwrap_or(client).post(address, target, call).await {
         CallOutcome::Unavailable { reason } => PushResult::Unavailable { reason },
         CallOutcome::Response { status, retry_after, body, .. } => {
             PushResult::Response { status, retry_after, text: body.summary(status, target) }

@@ -6,9 +6,9 @@ mod reserve;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use synod_controller::list;
+use synod_controller::{RangeWatcher, StoreBackoff, list};
 use synod_keyspace::Error as KeyspaceError;
-use synod_store::{Error, KeyRange, KeyspaceId, Op, Put, SYNOD, Store, ValueChange};
+use synod_store::{Error, EventKind, KeyRange, KeyspaceId, Op, Put, SYNOD, Store, ValueChange};
 use tokio::sync::watch;
 
 /// The memory quota of an app's keys. When it is reached, the app's writes are rejected and Synod
@@ -68,6 +68,23 @@ impl AppKeyspaces {
             self.get_or_create(key.strip_prefix(APPS_PREFIX).unwrap_or_default()).await?;
         }
         Ok(())
+    }
+
+    /// Opens the keyspaces that other servers create or reset. Never returns.
+    pub(crate) async fn follow(self) {
+        let range = KeyRange::prefix(APPS_PREFIX);
+        let mut watcher = RangeWatcher::new(Arc::clone(&self.store), SYNOD, [range]);
+        loop {
+            let update = watcher.next().await;
+            let puts = update.changes().filter(|(kind, _)| *kind == EventKind::Put);
+            let keys: Vec<_> = puts.map(|(_, kv)| kv.key.to_text_lossy()).collect();
+            for key in keys {
+                let mut backoff = StoreBackoff::default();
+                while self.open(&key[APPS_PREFIX.len()..]).await.is_err() {
+                    backoff.wait().await;
+                }
+            }
+        }
     }
 
     /// Checks that an app's write fits into its quota.

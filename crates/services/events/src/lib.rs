@@ -23,6 +23,7 @@ mod ordering_key;
 mod projections;
 mod rebuild_subscription;
 mod rebuilds;
+mod remote_status;
 mod replies;
 mod restored;
 mod retention;
@@ -41,7 +42,7 @@ pub use blocked::{BlockCause, BlockedStatus};
 pub use delayed_events::{
     DelayedPage, cancel_delayed, find_delayed, list_delayed, timer_index_put, timer_is_absent,
 };
-pub use delivery_service::{AppExtension, DeliveryService, LocalApp};
+pub use delivery_service::{APP_OWNERS, AppExtension, DeliveryService, LocalApp};
 pub use dispatcher::{Ack, DeliveryFailure, InFlightEvent, PulledEvent, UnixClock, sleep_until};
 pub use event::{
     AttributeValue, CloudEvent, EventData, EventMessage, InvalidEventError, json_digest, same_json,
@@ -51,6 +52,7 @@ pub use gaps::position_at_or_before;
 pub use http_transport::http_transport;
 pub use keyspaces::AppKeyspaces;
 pub use projections::{ProjectionError, ProjectionStatus, Projections, RebuildStatus};
+pub use remote_status::RemoteStatus;
 pub use replies::wait_for_reply;
 pub use restored::RESTORE_MARKER;
 pub use seek::{SeekResult, SeekTarget};

@@ -23,15 +23,19 @@ pub(crate) fn is_rebuild(name: &str) -> bool {
 }
 
 /// Derives the subscription that rebuilds into `directory`. `address` is that of the standby
-/// instance, if it is running.
+/// instance, if it is running, with its node if that is another one.
 pub(crate) fn rebuild_spec(
     base: &Subscription,
     directory: u32,
-    address: Option<SocketAddr>,
+    address: Option<(SocketAddr, Option<&str>)>,
 ) -> Subscription {
     let to = base.to.as_ref().map(|to| Listener {
         service: rebuild_name(&to.service, directory),
-        port: address.map(|address| address.to_string()).unwrap_or_default(),
+        port: match address {
+            Some((address, Some(node))) => format!("{address}@{node}"),
+            Some((address, None)) => address.to_string(),
+            None => String::new(),
+        },
         path: to.path.clone(),
     });
     Subscription {
@@ -45,5 +49,10 @@ pub(crate) fn rebuild_spec(
 /// Returns `None` for an ordinary target, and `Some(None)` for a rebuild whose instance has no
 /// address yet.
 pub(crate) fn standby_address(to: &Listener) -> Option<Option<SocketAddr>> {
-    is_rebuild(&to.service).then(|| to.port.parse().ok())
+    is_rebuild(&to.service).then(|| base_name(&to.port).parse().ok())
+}
+
+/// Returns the node of a rebuild's instance, unless it is this node.
+pub(crate) fn standby_node(to: &Listener) -> Option<&str> {
+    to.port.split_once('@').map(|(_, node)| node)
 }

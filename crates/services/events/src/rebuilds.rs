@@ -52,6 +52,8 @@ pub(crate) struct RebuildController {
     keyspace: KeyspaceId,
     store: Arc<dyn Store>,
     dispatchers: DispatcherRegistry,
+    /// The name of this node, in a cluster.
+    server: Option<String>,
     /// The latest status of the app's services.
     services: Vec<ServiceStatus>,
     pauses: BTreeMap<String, CutoverPause>,
@@ -83,10 +85,20 @@ impl RebuildController {
         keyspace: KeyspaceId,
         store: &Arc<dyn Store>,
         dispatchers: &DispatcherRegistry,
+        server: Option<String>,
     ) -> Self {
         let (app, store, dispatchers) = (app.to_owned(), Arc::clone(store), dispatchers.clone());
         let (services, pauses, retry_at) = Default::default();
-        Self { app, keyspace, store, dispatchers, services, pauses, cutover_retry_at: retry_at }
+        Self {
+            app,
+            keyspace,
+            store,
+            dispatchers,
+            server,
+            services,
+            pauses,
+            cutover_retry_at: retry_at,
+        }
     }
 
     /// Starts the controller and returns the channel on which it publishes the current view.
@@ -159,7 +171,7 @@ impl RebuildController {
 
     fn view(&self, app: &App) -> DispatchView {
         let paused: BTreeSet<String> = self.pauses.keys().cloned().collect();
-        build_view(app, &self.services, &paused)
+        build_view(app, &self.services, &paused, self.server.as_deref())
     }
 
     async fn watch_status(&self) -> StatusWatch {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_base::Bytes;
-use synod_controller::{CorruptValueError, FIRST_FORMAT, decode, encode};
+use synod_controller::{CorruptValueError, FIRST_FORMAT, RecordDecodeError, decode, encode};
 use synod_delivery::{Checkpoint, DeliveryLease, KeyBacklog, OpenRecord, RemovedRange};
 use synod_store::{Error, KeyRange, KeyValue, Op, Position, Store, StoredRecord, Txn, TxnResponse};
 
@@ -148,7 +148,13 @@ pub(crate) fn encode_checkpoint(checkpoint: &Checkpoint) -> Vec<u8> {
 }
 
 pub(crate) fn decode_checkpoint(kv: &KeyValue) -> Result<Checkpoint, CorruptValueError> {
-    let StoredCheckpoint { done, open, backlogs, moves, copies, removed } = decode_value(kv)?;
+    parse_checkpoint(&kv.value)
+        .map_err(|error| CorruptValueError::new(kv.key.to_text_lossy(), &error))
+}
+
+pub(crate) fn parse_checkpoint(bytes: &[u8]) -> Result<Checkpoint, RecordDecodeError> {
+    let StoredCheckpoint { done, open, backlogs, moves, copies, removed } =
+        decode(FIRST_FORMAT, bytes)?;
     let open = open.into_iter().map(|(position, stored)| {
         let StoredOpenRecord { since_ms, held, lease, holders } = stored;
         let lease = lease.map(|(since_ms, until_ms)| DeliveryLease {

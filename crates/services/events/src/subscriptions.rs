@@ -29,6 +29,7 @@ use crate::dispatcher::{
 };
 use crate::dispatcher_registry::DispatcherRegistry;
 use crate::gaps::count_positions;
+use crate::remote_status::{self, RemoteStatus};
 use crate::start_position::{init_checkpoints, last_position, oldest_retained};
 use crate::storage::{
     DeadLetter, checkpoint_key, commit_checkpoint, copy_key, dead_letter_key, dead_letters_from,
@@ -54,6 +55,8 @@ pub struct Subscriptions {
     pub(crate) now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     dispatchers: DispatcherRegistry,
     pub(crate) tracer: CallTracer,
+    /// Set in a cluster.
+    remote: Option<RemoteStatus>,
 }
 
 /// The status of a subscription.
@@ -170,7 +173,14 @@ impl Subscriptions {
             now_ms,
             dispatchers: DispatcherRegistry::default(),
             tracer: CallTracer::default(),
+            remote: None,
         }
+    }
+
+    /// Makes this the handle of one of a cluster's servers, which share the apps among them.
+    #[must_use]
+    pub fn in_cluster(self, remote: RemoteStatus) -> Self {
+        Self { remote: Some(remote), ..self }
     }
 
     /// Sets the tracer that records pulls.
@@ -190,8 +200,17 @@ impl Subscriptions {
         let Self { store, keyspaces, now_ms, dispatchers, .. } = self.clone();
         dispatchers.enable();
         let extension: AppExtension = Arc::new(|_| Box::pin(async {}));
-        let node = node.to_owned();
-        DeliveryService { store, keyspaces, node, transport, now_ms, extension, dispatchers }
+        let (node, is_clustered) = (node.to_owned(), self.remote.is_some());
+        DeliveryService {
+            store,
+            keyspaces,
+            node,
+            is_clustered,
+            transport,
+            now_ms,
+            extension,
+            dispatchers,
+        }
     }
 
     /// Checks that the store supports the features that `app` uses.
@@ -225,10 +244,11 @@ impl Subscriptions {
 
     /// Waits until the dispatcher has the `on` patterns of `app`.
     async fn wait_for_reload(&self, app: &App) {
-        while let Some(dispatcher) = self.dispatchers.get(&app.name) {
-            let (reply, response) = oneshot::channel();
-            let _ = dispatcher.send(DispatcherRequest::Status(reply)).await;
-            let statuses = response.await.unwrap_or_default();
+        loop {
+            let statuses = match self.remote_statuses(&app.name).await {
+                Some(statuses) => statuses,
+                None => self.local_statuses(&app.name).await,
+            };
             let is_current = |live_status: &LiveStatus| {
                 app.subscriptions
                     .get(&live_status.name)
@@ -427,7 +447,27 @@ impl Subscriptions {
     }
 
     pub(crate) async fn live_statuses(&self, app: &str) -> Vec<LiveStatus> {
-        self.call_dispatcher(app, DispatcherRequest::Status).await.unwrap_or_default()
+        match self.remote_statuses(app).await {
+            Some(statuses) => statuses,
+            None => self.call_dispatcher(app, DispatcherRequest::Status).await.unwrap_or_default(),
+        }
+    }
+
+    async fn remote_statuses(&self, app: &str) -> Option<Vec<LiveStatus>> {
+        Some(remote_status::decode(&self.remote.as_ref()?(app).await?))
+    }
+
+    /// Does not wait for a dispatcher to start.
+    async fn local_statuses(&self, app: &str) -> Vec<LiveStatus> {
+        let Some(dispatcher) = self.dispatchers.get(app) else { return Vec::new() };
+        let (reply, response) = oneshot::channel();
+        let _ = dispatcher.send(DispatcherRequest::Status(reply)).await;
+        response.await.unwrap_or_default()
+    }
+
+    /// Encodes the in-memory status of an app's subscriptions for another server.
+    pub async fn export_status(&self, app: &str) -> Vec<u8> {
+        remote_status::encode(self.local_statuses(app).await)
     }
 
     /// Returns a subscription's checkpoint and its version, which is zero if none is stored.

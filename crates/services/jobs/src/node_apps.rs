@@ -12,7 +12,7 @@ use crate::{AppRecord, AppState, keys};
 /// Watches the records of the apps whose home is a given node. Excludes apps that are being taken
 /// down.
 pub struct NodeAppsWatch {
-    node: String,
+    node: Option<String>,
     mirror: JobsMirror,
     watcher: RangeWatcher,
     known_apps: BTreeMap<String, Arc<AppRecord>>,
@@ -25,7 +25,14 @@ impl NodeAppsWatch {
         let ranges = [keys::APPS, keys::INSTANCES, keys::JOBS].map(KeyRange::prefix);
         let watcher = RangeWatcher::new(store, SYNOD, ranges);
         let (mirror, known) = Default::default();
-        Self { node: node.to_owned(), mirror, watcher, known_apps: known }
+        Self { node: Some(node.to_owned()), mirror, watcher, known_apps: known }
+    }
+
+    /// Creates a watch of the apps of all nodes.
+    #[must_use]
+    pub fn all(store: Arc<dyn Store>) -> Self {
+        let watcher = RangeWatcher::new(store, SYNOD, [KeyRange::prefix(keys::APPS)]);
+        Self { node: None, mirror: JobsMirror::default(), watcher, known_apps: BTreeMap::new() }
     }
 
     /// Returns all apps, immediately on the first call and then after each change. An unreadable
@@ -55,7 +62,10 @@ impl NodeAppsWatch {
             }
             let record = state.record.as_ref().map(|record| &record.value)?;
             let is_here = record.state == AppState::Run
-                && state.home_node().is_none_or(|home| home == self.node);
+                && state
+                    .home_node()
+                    .zip(self.node.as_deref())
+                    .is_none_or(|(home, node)| home == node);
             is_here.then(|| (name.clone(), record.clone()))
         };
         self.mirror.apps.iter().filter_map(read).collect()

@@ -124,13 +124,12 @@ pub(crate) struct Orchestrator {
 impl Orchestrator {
     #[must_use]
     pub(crate) fn new(
-        store: Arc<dyn Store>,
         transport: StepTransport,
         local_app: LocalApp,
         end_notifier: EndNotifier,
         clock: SagaClock,
     ) -> Self {
-        let LocalApp { app, keyspace, tasks } = local_app;
+        let LocalApp { app, keyspace, store, tasks } = local_app;
         let timebase = clock.now().timebase;
         let app_name = app.borrow().name.as_str().into();
         let (definitions, running, ended, timers, work, cursors, matcher) = Default::default();

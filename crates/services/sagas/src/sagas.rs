@@ -96,19 +96,13 @@ impl Sagas {
     /// node.
     #[must_use]
     pub fn app_extension(&self, transport: StepTransport) -> AppExtension {
-        let (store, end_waiters) = (Arc::clone(&self.store), self.end_waiters.clone());
-        let clock = self.clock.clone();
+        let (end_waiters, clock) = (self.end_waiters.clone(), self.clock.clone());
         Arc::new(move |local_app| {
             let trigger_consumer =
-                TriggerConsumer::new(Arc::clone(&store), &local_app, clock.clone());
+                TriggerConsumer::new(Arc::clone(&local_app.store), &local_app, clock.clone());
             let notifier = end_waiters.notifier(local_app.keyspace);
-            let orchestrator = Orchestrator::new(
-                Arc::clone(&store),
-                Arc::clone(&transport),
-                local_app,
-                notifier,
-                clock.clone(),
-            );
+            let orchestrator =
+                Orchestrator::new(Arc::clone(&transport), local_app, notifier, clock.clone());
             Box::pin(async move {
                 tokio::join!(trigger_consumer.run(), orchestrator.run());
             })

@@ -7,7 +7,7 @@ use synod_routing::{HttpRoute, ListenerConfig, RouteTable, RoutingConfig};
 use synod_store::{Error, KeyRange, SYNOD, Store};
 
 use super::RejectedObject;
-use super::compile::compile;
+use super::compile::{GatewayRole, compile_as};
 use super::mirror::StoreMirror;
 use crate::TrafficTotals;
 use crate::downstream::GATEWAY;
@@ -29,7 +29,7 @@ impl GatewayRoutes {
         mirror.apply(
             &RangeWatcher::new(Arc::clone(store), SYNOD, [KeyRange::all()]).try_next().await?,
         );
-        let compiled = compile(&mirror);
+        let compiled = compile_as(&mirror, GatewayRole::SOLE);
         Ok(Self { config: compiled.config, rejected: compiled.rejected })
     }
 

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::time::Duration;
 
-use synod_controller::{LoopCandidate, RoundError};
-use synod_store::{Op, Put, SYNOD};
+use synod_controller::{FencedStore, LoopCandidate, RoundError};
+use synod_store::{Error, Op, Put, SYNOD, Store, Txn};
 use synod_testkit::{FaultyStore, unreachable_error};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -41,4 +41,32 @@ async fn failing_loop_keeps_epoch_until_cancelled() {
     assert_eq!(results.recv().await, Some(true));
     assert!((TTL * 10..TTL * 11).contains(&start.elapsed()), "{:?}", start.elapsed());
     second.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_holder_of_a_scope_cannot_write() {
+    let store = FaultyStore::in_memory();
+    let [first, second] = ["first", "second"].map(|holder| LoopCandidate {
+        store: store.clone(),
+        name: "apps",
+        holder: holder.into(),
+        lease_ttl: TTL,
+    });
+    let put = || Txn::new(vec![Op::Put(Put::new(SYNOD, "key", "value"))]);
+    let old = FencedStore(first.acquire("shop").await);
+    second.acquire("other").await;
+    tokio::select! {
+        () = first.hold(&old.0) => panic!("the renewed epoch was lost"),
+        _ = second.acquire("shop") => panic!("the epoch has two holders"),
+        () = sleep(TTL * 10) => {}
+    }
+    assert_eq!(old.txn(put()).await.unwrap().changed.len(), 1);
+
+    let released_at = Instant::now();
+    first.release(&old.0).await;
+    let new = FencedStore(second.acquire("shop").await);
+    first.hold(&old.0).await;
+    assert!(released_at.elapsed() < TTL / 10);
+    assert!(matches!(old.txn(put()).await, Err(Error::Denied { .. })));
+    assert!(new.txn(put()).await.unwrap().succeeded);
 }

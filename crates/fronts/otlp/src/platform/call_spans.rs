@@ -8,21 +8,18 @@ use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::span::{Link, SpanKind};
 use synod_otlp_proto::trace::v1::status::StatusCode;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
-use synod_telemetry::{OtlpBatch, Telemetry};
+use synod_telemetry::OtlpBatch;
 
-use super::attributes::{int_attribute, string_attribute};
-use crate::forwarder::Forwarder;
+use crate::attributes::{int_attribute, string_attribute};
+use crate::sink::TelemetrySink;
 
 /// Returns a tracer that stores and forwards its spans.
 #[must_use]
-pub fn call_tracer(telemetry: Telemetry, forwarder: Option<Forwarder>) -> CallTracer {
+pub fn call_tracer(sink: TelemetrySink) -> CallTracer {
     CallTracer::new(move |span| {
         let batch = OtlpBatch::Traces(vec![resource_spans(span)]);
-        if let Some(forwarder) = &forwarder {
-            forwarder.forward(&batch);
-        }
         // The telemetry store counts dropped records itself.
-        let _ = telemetry.ingest(None, batch);
+        let _ = sink.ingest(None, batch);
     })
 }
 

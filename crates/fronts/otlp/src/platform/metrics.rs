@@ -11,13 +11,14 @@ use synod_otlp_proto::metrics::v1::{
     ResourceMetrics, ScopeMetrics, Sum,
 };
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats};
-use synod_telemetry::{OtlpBatch, ServiceCounter, Telemetry, TelemetrySource};
+use synod_telemetry::{OtlpBatch, ServiceCounter, TelemetrySource};
 
-use super::attributes::{app_and_service, int_attribute, string_attribute};
+use crate::attributes::{app_and_service, int_attribute, string_attribute};
+use crate::sink::TelemetrySink;
 
 /// Records request counts and latencies that have accumulated since `start`. The routes of a service
 /// must be adjacent.
-pub fn record_traffic(telemetry: &Telemetry, routes: &[RouteStats], start: SystemTime) {
+pub fn record_traffic(telemetry: &TelemetrySink, routes: &[RouteStats], start: SystemTime) {
     for service in routes.chunk_by(|route, next| route.service == next.service) {
         let (app, name) = app_and_service(&service[0].service);
         store_metrics(
@@ -31,7 +32,7 @@ pub fn record_traffic(telemetry: &Telemetry, routes: &[RouteStats], start: Syste
 /// Records the resource usage of the `running` instances and of their services. `cpu_us` holds the
 /// services' CPU time since `start`.
 pub fn record_usage(
-    telemetry: &Telemetry,
+    telemetry: &TelemetrySink,
     running: &[InstanceUsage],
     cpu_us: &mut ServiceCounter,
     start: SystemTime,
@@ -60,13 +61,17 @@ pub fn record_usage(
     }
 }
 
-fn store_metrics(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec<Metric>) {
+fn store_metrics(
+    telemetry: &TelemetrySink,
+    [app, service, instance]: [&str; 3],
+    metrics: Vec<Metric>,
+) {
     let source =
         TelemetrySource { app: app.into(), service: service.into(), instance: instance.into() };
     let scope = ScopeMetrics { metrics, ..Default::default() };
     let all = ResourceMetrics { scope_metrics: vec![scope], ..Default::default() };
     // The telemetry store counts dropped records itself.
-    let _ = telemetry.ingest(Some(&source), OtlpBatch::Metrics(vec![all]));
+    let _ = telemetry.measure(&source, OtlpBatch::Metrics(vec![all]));
 }
 
 /// Builds a service's request count and latency metrics, per route.
@@ -146,7 +151,7 @@ fn unix_ns(time: SystemTime) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use synod_telemetry::MetricQuery;
+    use synod_telemetry::{MetricQuery, Telemetry};
 
     use super::*;
 
@@ -166,7 +171,8 @@ mod tests {
             ..RouteStats::default()
         };
         let now = now_ns();
-        store_metrics(&telemetry, ["shop", "web", ""], request_metrics(&[route_stats], now, now));
+        let sink = TelemetrySink::Local(telemetry.clone(), None);
+        store_metrics(&sink, ["shop", "web", ""], request_metrics(&[route_stats], now, now));
         let query = MetricQuery { service: Some("web".into()), ..MetricQuery::default() };
         let series = telemetry.metrics(&query).expect("query telemetry");
         let found: Vec<_> = series.iter().map(|one| (&*one.name, one.points[0].value)).collect();

@@ -6,26 +6,19 @@ use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::status::StatusCode;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_proxy::{NO_RESPONSE, RequestSpan};
-use synod_telemetry::{OtlpBatch, Telemetry};
+use synod_telemetry::OtlpBatch;
 
-use super::attributes::{app_and_service, int_attribute, string_attribute};
-use crate::forwarder::Forwarder;
+use crate::attributes::{app_and_service, int_attribute, string_attribute};
+use crate::sink::TelemetrySink;
 
 /// Maximum number of path segments in an operation name.
 const SEGMENTS_MAX: usize = 4;
 
 /// Records the spans of proxied requests. They are forwarded too, as the parents of the apps' spans.
-pub fn record_requests(
-    telemetry: &Telemetry,
-    forwarder: Option<&Forwarder>,
-    spans: Vec<RequestSpan>,
-) {
+pub fn record_requests(sink: &TelemetrySink, spans: Vec<RequestSpan>) {
     let batch = OtlpBatch::Traces(spans.into_iter().map(resource_spans).collect());
-    if let Some(forwarder) = forwarder {
-        forwarder.forward(&batch);
-    }
     // The telemetry store counts dropped records itself.
-    let _ = telemetry.ingest(None, batch);
+    let _ = sink.ingest(None, batch);
 }
 
 /// Attributes the request's span to the target service, so that a search for that service finds it.
@@ -115,7 +108,7 @@ fn is_id(segment: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use synod_telemetry::TraceQuery;
+    use synod_telemetry::{Telemetry, TraceQuery};
 
     use super::*;
 
@@ -183,8 +176,7 @@ mod tests {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let start_us = now.expect("after 1970").as_micros().try_into().expect("time fits in u64");
         record_requests(
-            &telemetry,
-            None,
+            &TelemetrySink::Local(telemetry.clone(), None),
             vec![RequestSpan { started_us: start_us, ..failed_request() }],
         );
         let query = TraceQuery { service: Some("order".into()), ..TraceQuery::default() };

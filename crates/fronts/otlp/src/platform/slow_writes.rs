@@ -4,7 +4,7 @@ use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use synod_telemetry::{OtlpBatch, Telemetry, TelemetrySource};
 
-use super::attributes::string_attribute;
+use crate::attributes::string_attribute;
 
 /// Shorter phases get no span.
 const PHASE_US_MIN: u64 = 1000;

@@ -28,6 +28,14 @@ impl Default for AcmeSettings {
 }
 
 impl AcmeSettings {
+    /// Lets a cluster's server order through the other gateways, if it has ACME settings. A server
+    /// without any would use the default CA, whichever the operator has chosen on the others.
+    #[must_use]
+    pub fn in_cluster(self) -> Self {
+        let is_configured = self.email.is_some() || self.directory != LETS_ENCRYPT;
+        Self { has_http_listener: self.has_http_listener || is_configured, ..self }
+    }
+
     /// Checks the values of `SYNOD_ACME_DIRECTORY`, `SYNOD_ACME_EMAIL` and `SYNOD_ACME_CA`. An empty
     /// value selects the default. The CA file is read for each order, so its loss cannot keep the
     /// daemon from starting.

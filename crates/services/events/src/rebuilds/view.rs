@@ -15,13 +15,18 @@ pub(super) fn build_view(
     app: &App,
     services: &[ServiceStatus],
     paused: &BTreeSet<String>,
+    server: Option<&str>,
 ) -> DispatchView {
     let consumers =
         services.iter().map(|service| (service.name.clone(), Consumers::from_status(service)));
     let live_instances =
         services.iter().flat_map(|service| service.instances.iter().filter_map(live_instance_id));
     let (consumers, live_instances) = (consumers.collect(), Arc::new(live_instances.collect()));
-    DispatchView { app: Arc::new(served_app(app, services, paused)), consumers, live_instances }
+    DispatchView {
+        app: Arc::new(served_app(app, services, paused, server)),
+        consumers,
+        live_instances,
+    }
 }
 
 /// Returns the app with the subscriptions to serve now, including those of rebuilds. `paused` lists
@@ -29,7 +34,12 @@ pub(super) fn build_view(
 ///
 /// A service also receives none while instances of two directories serve requests, because the
 /// gateway could route an event to either.
-fn served_app(app: &App, services: &[ServiceStatus], paused: &BTreeSet<String>) -> App {
+fn served_app(
+    app: &App,
+    services: &[ServiceStatus],
+    paused: &BTreeSet<String>,
+    server: Option<&str>,
+) -> App {
     let mut served = app.clone();
     for base in app.subscriptions.values() {
         let Some(to) = &base.to else { continue };
@@ -37,7 +47,8 @@ fn served_app(app: &App, services: &[ServiceStatus], paused: &BTreeSet<String>) 
             continue;
         };
         if let Some(directory) = service.directories.next {
-            let rebuild = rebuild_spec(base, directory, find_standby(service, directory, to));
+            let rebuild =
+                rebuild_spec(base, directory, find_standby(service, directory, to, server));
             served.subscriptions.insert(rebuild.name.clone(), rebuild);
         }
         if paused.contains(&service.name) || serves_old_directory(service) {
@@ -47,12 +58,20 @@ fn served_app(app: &App, services: &[ServiceStatus], paused: &BTreeSet<String>) 
     served
 }
 
-/// Returns the address of the instance that builds `directory`.
-fn find_standby(service: &ServiceStatus, directory: u32, to: &Listener) -> Option<SocketAddr> {
-    let standbys = service.instances.iter().filter(|report| report.instance.directory == directory);
-    standbys.filter_map(|report| report.status.as_ref()).find_map(|status| {
+/// Returns the address of the instance that builds `directory`, and its node unless that is `server`.
+fn find_standby<'a>(
+    service: &'a ServiceStatus,
+    directory: u32,
+    to: &Listener,
+    server: Option<&str>,
+) -> Option<(SocketAddr, Option<&'a str>)> {
+    let mut standbys =
+        service.instances.iter().filter(|report| report.instance.directory == directory);
+    standbys.find_map(|report| {
+        let (status, node) = (report.status.as_ref()?, report.instance.node.as_deref()?);
+        let is_remote = server.is_some_and(|server| server != node);
         let port = status.ports.get(&to.port)?;
-        Some(SocketAddr::new(status.standby_address?, *port))
+        Some((SocketAddr::new(status.standby_address?, *port), is_remote.then_some(node)))
     })
 }
 

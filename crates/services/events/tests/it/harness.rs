@@ -171,6 +171,7 @@ impl EventsHarness {
             restarts: self.crashes,
             not_before_ms: 0,
             created_ms: 1,
+            reservation: None,
             previous_exit: None,
         };
         let key = keys::instance("shop", &id);
@@ -180,6 +181,7 @@ impl EventsHarness {
         let status = InstanceStatus {
             files_unchanged: false,
             has_private_ports: false,
+            address: None,
             unenforced_limits: Vec::new(),
             id,
             phase,

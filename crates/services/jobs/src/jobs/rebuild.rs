@@ -41,9 +41,12 @@ impl Jobs {
                     "it runs on node {home}; run the command on that node"
                 )));
             }
-            let spec = &job.spec;
-            let is_taken =
-                |number| spec.numbered_data_dir(0, number).is_none_or(|path| exists(&path));
+            let (spec, newest) = (&job.spec, job.directories.newest);
+            let is_taken = |number| match spec.is_relocated() {
+                // The directories may be on another node.
+                true => number <= newest,
+                false => spec.numbered_data_dir(0, number).is_none_or(|path| exists(&path)),
+            };
             directory = job.directories.start_rebuild(is_taken).ok_or_else(|| {
                 reject("a rebuild is in progress; `synod projection abort` cancels it".to_owned())
             })?;
@@ -130,6 +133,9 @@ fn rebuild_blocker(app: &App, job: &Job) -> Option<String> {
     }
     if job.state != JobState::Run {
         return Some(format!("it is stopped; `synod restart {}` starts it", spec.name));
+    }
+    if spec.place.per_node {
+        return Some("it is a daemon, and each event reaches only one of its instances".to_owned());
     }
     if spec.instances != 1 {
         let count = spec.instances;

@@ -7,13 +7,15 @@ use std::time::Duration;
 use synod_registry::AddressKey;
 use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
-    TcpRoute, UpstreamProtocol,
+    TcpRoute, UpstreamCluster, UpstreamProtocol,
 };
 use synod_spec::{
-    App, Policies, ROUTE_TIMEOUT, Route, RouteAction, RouteConditions, Service, TemplateSegment,
+    App, Policies, ROUTE_TIMEOUT, Resilience, Route, RouteAction, RouteConditions, Service,
+    TemplateSegment,
 };
 
 use super::{ConfigCompiler, RejectedObject};
+use crate::credentials::NOT_A_GATEWAY;
 
 impl ConfigCompiler<'_> {
     pub(super) fn add_routes(&mut self, app: &App) {
@@ -32,16 +34,41 @@ impl ConfigCompiler<'_> {
             let key = AddressKey::route(&app.name, &spec.name);
             let addresses = &self.mirror.addresses;
             let recorded = addresses.own_address(&key).or_else(|| addresses.shared_address(&key));
+            let has_address = recorded.is_some() || referenced.contains(&*spec.name);
             if let RouteAction::Tcp { port } = spec.action {
                 self.add_tcp_route(route, port, key, object);
+            } else if self.role.must_delegate(spec) {
+                if has_address {
+                    self.add_delegating_listener(&route, key);
+                }
+                self.add_gateway_route(
+                    HttpRoute { unavailable: Some(NOT_A_GATEWAY.into()), ..route },
+                    object,
+                );
             } else {
-                if recorded.is_some() || referenced.contains(&*spec.name) {
+                if has_address {
                     let table = RouteTable::for_any_host(route.clone());
                     self.add_listener(key, ListenerConfig::Http(table));
                 }
                 self.add_gateway_route(route, object);
             }
         }
+    }
+
+    /// Passes the connections of a route's stable address to the same address on a gateway node.
+    fn add_delegating_listener(&mut self, route: &HttpRoute, key: AddressKey) {
+        let cluster = ClusterIndex(self.clusters.len());
+        self.clusters.push(UpstreamCluster {
+            service: format!("{}/", route.app),
+            port: route.name.clone(),
+            resilience: Resilience::default(),
+            protocol: UpstreamProtocol::Tcp,
+            endpoints: self.mirror.gateway_endpoints(&key),
+            draining: Vec::new(),
+            unready_reasons: Vec::new(),
+            is_being_replaced: false,
+        });
+        self.add_listener(key, ListenerConfig::Tcp(cluster));
     }
 
     /// Resolves a route's services. The route is unavailable if one of them is unusable.
@@ -69,7 +96,7 @@ impl ConfigCompiler<'_> {
             path: spec.path.clone(),
             targets,
             timeout: timeout(spec.timeout),
-            spec: Arc::new(spec.clone()),
+            spec: Arc::new(self.role.with_rate_shares(spec)),
             calls,
             unavailable,
             ..HttpRoute::default()
@@ -98,6 +125,9 @@ impl ConfigCompiler<'_> {
         let route = TcpRoute { app: route.app, spec: route.spec, public_port: None };
         self.tcp_routes.insert(key.to_string(), route.clone());
         self.add_listener(key, ListenerConfig::Tcp(cluster));
+        if !self.role.is_gateway {
+            return;
+        }
         let name = format!("tcp:{port}");
         if let Some(TcpRoute { app, spec, .. }) = self.tcp_routes.get(&name) {
             let reason = format!("route {app}/{} already publishes port {port}", spec.name);

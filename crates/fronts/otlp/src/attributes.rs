@@ -5,16 +5,16 @@ use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 
 /// Splits the data plane's `app/service` name. Requests that reached no service are attributed to
 /// the gateway.
-pub(super) fn app_and_service(name: &str) -> (&str, &str) {
+pub(crate) fn app_and_service(name: &str) -> (&str, &str) {
     let (app, service) = name.split_once('/').unwrap_or_default();
     (app, if service.is_empty() { "gateway" } else { service })
 }
 
-pub(super) fn string_attribute(key: &str, value: &str) -> KeyValue {
+pub(crate) fn string_attribute(key: &str, value: &str) -> KeyValue {
     attribute(key, Value::StringValue(value.to_owned()))
 }
 
-pub(super) fn int_attribute(key: &str, value: u64) -> KeyValue {
+pub(crate) fn int_attribute(key: &str, value: u64) -> KeyValue {
     attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 
