@@ -93,6 +93,7 @@ fn write_secret(
 fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::Result {
     writeln!(out, "\n[service.{}]", format_key(&service.name))?;
     let service_kind = match service.kind {
+        Kind::Service if service.place.per_node => "daemon",
         Kind::Service => "service",
         Kind::Task => "task",
     };
@@ -139,7 +140,7 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         let timeout = format_duration(build.timeout);
         writeln!(out, "build = {{ command = {command}, timeout = \"{timeout}\" }}")?;
     }
-    writeln!(out, "instances = {}", service.instances)?;
+    write_placement(out, service)?;
     container::write_resources(out, service.resources)?;
     if !service.ports.is_empty() {
         writeln!(out, "ports = {}", inline_table(service.ports.iter().map(format_port)))?;
@@ -197,6 +198,21 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         for (name, value) in &service.env {
             writeln!(out, "{} = {}", format_key(name), quote_template(value))?;
         }
+    }
+    Ok(())
+}
+
+fn write_placement(out: &mut String, service: &Service) -> std::fmt::Result {
+    let place = &service.place;
+    if !place.per_node {
+        writeln!(out, "instances = {}", service.instances)?;
+    }
+    if !place.require.is_empty() {
+        let conditions = place.require.iter().map(|condition| quote_literal(condition));
+        writeln!(out, "place.require = {}", array(conditions))?;
+    }
+    if let Some(label) = &place.spread {
+        writeln!(out, "place.spread = {}", quote_literal(label))?;
     }
     Ok(())
 }

@@ -30,6 +30,7 @@ mod options;
 mod outline;
 mod parse;
 mod path;
+mod place;
 mod policy;
 mod port;
 mod reader;

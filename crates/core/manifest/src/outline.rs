@@ -181,18 +181,18 @@ pub(crate) fn is_image_build(build: &TomlNode) -> bool {
 fn read_kind(reader: &ManifestReader<'_>, node: &TomlNode) -> Kind {
     let Some(text) = reader.string(node) else { return Kind::Service };
     match text.as_str() {
-        "service" => return Kind::Service,
+        "daemon" | "service" => return Kind::Service,
         "task" => return Kind::Task,
-        "daemon" => reader.report_help(node, "\"daemon\": not supported yet", KIND_HELP),
         other => {
-            let suggestion = did_you_mean(other, ["service", "task"]);
+            let suggestion = did_you_mean(other, ["daemon", "service", "task"]);
             reader.report_help(node, format!("unknown kind {other:?}{suggestion}"), KIND_HELP);
         }
     }
     Kind::Service
 }
 
-const KIND_HELP: &str = "\"service\" runs until stopped, \"task\" runs to completion";
+const KIND_HELP: &str =
+    "\"service\" runs until stopped, \"task\" runs to completion, \"daemon\" runs on each node";
 
 /// Reports ports with the same fixed number, which would conflict in one network namespace.
 pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestOutline<'_>) {

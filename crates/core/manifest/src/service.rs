@@ -16,6 +16,7 @@ use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::name::check_name;
 use crate::need::{DependencyEdge, read_needs};
 use crate::outline::{Isolation, is_image_build};
+use crate::place::read_placement;
 use crate::reader::ManifestReader;
 use crate::reference::ServiceScope;
 use crate::resilience::{RESILIENCE_KEYS, read_resilience};
@@ -51,8 +52,10 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "merge_otel_env",
         "needs",
         "network",
+        "place",
         "platform",
         "ports",
+        "pull",
         "read_only",
         "reload",
         "resources",
@@ -75,8 +78,6 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "lost_after",
         "mesh",
         "overlap",
-        "place",
-        "pull",
         "schedule",
         "singleton",
         "timezone",
@@ -115,6 +116,7 @@ pub(crate) fn read_service<'a>(
     let container = read_container(scope, &entry.node, &section, base);
     let artifact = section.get("artifact").and_then(|node| reader.path(node, base));
     let resources = section.get("resources").and_then(|node| read_resources(reader, node));
+    let place = read_placement(reader, &entry.node);
     let instances = section
         .get("instances")
         .map_or(Some(defaults::INSTANCES), |node| read_instances(scope, node));
@@ -192,6 +194,7 @@ pub(crate) fn read_service<'a>(
         artifact: artifact.map(|path| Artifact { path, digest: None }),
         resources: resources.unwrap_or_default(),
         resilience,
+        place,
     };
     if let Some(node) = section.get("update") {
         service.update_order = read_update(scope, node, &service)?;

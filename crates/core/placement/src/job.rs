@@ -32,6 +32,20 @@ pub struct Job {
     pub values_digest: Option<String>,
 }
 
+impl Job {
+    /// Returns the only node that can run the job, if it is pinned.
+    #[must_use]
+    pub fn pinned_node(&self) -> Option<&str> {
+        self.environment.as_ref().map(|environment| environment.node.as_str())
+    }
+
+    /// Returns whether an instance is replaced elsewhere when its node is drained or lost.
+    #[must_use]
+    pub fn is_movable(&self) -> bool {
+        self.environment.is_none() && !self.spec.has_local_data() && !self.spec.place.per_node
+    }
+}
+
 /// A reference to the saved environment of the command that applied the manifest. The contents
 /// never leave the node that stores them.
 #[derive(Clone, Debug, PartialEq, Eq)]

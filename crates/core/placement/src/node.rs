@@ -17,6 +17,21 @@ pub struct Node {
 impl Node {
     /// The attribute that identifies a node's network namespace. Nodes with equal values share loopback addresses.
     pub const NETWORK: &str = "network";
+    /// The attribute with the processor architecture as OCI spells it, such as `amd64`.
+    pub const ARCHITECTURE: &str = "arch";
+    /// The attribute with the number of cores, in thousandths.
+    pub const CPU_MILLIS: &str = "cpu_millis";
+    pub const MEMORY_BYTES: &str = "memory_bytes";
+    /// The attribute with the release of the node's daemon.
+    pub const VERSION: &str = "version";
+    /// The attribute with the newest job format that the node reads.
+    pub const JOB_FORMAT: &str = "job_format";
+
+    /// Returns a numeric attribute.
+    #[must_use]
+    pub fn number(&self, attribute: &str) -> Option<u64> {
+        self.attributes.get(attribute)?.parse().ok()
+    }
 }
 
 /// A node and the instances placed on it.

@@ -1,5 +1,7 @@
 //! Predicates over an instance's desired and observed state.
 
+use std::collections::BTreeMap;
+
 use synod_spec::Kind;
 
 use crate::{Desired, ExitCause, Instance, InstanceStatus, Job, Phase};
@@ -9,6 +11,16 @@ use crate::{Desired, ExitCause, Instance, InstanceStatus, Job, Phase};
 pub struct ObservedInstance<'a> {
     pub instance: &'a Instance,
     pub status: Option<&'a InstanceStatus>,
+}
+
+pub(crate) fn group_by_slot<'a>(
+    instances: &[ObservedInstance<'a>],
+) -> BTreeMap<u32, Vec<ObservedInstance<'a>>> {
+    let mut slots = BTreeMap::<_, Vec<_>>::new();
+    for observed in instances {
+        slots.entry(observed.instance.slot).or_default().push(*observed);
+    }
+    slots
 }
 
 impl ObservedInstance<'_> {
@@ -47,7 +59,9 @@ impl ObservedInstance<'_> {
     /// Returns whether the instance is running and should keep running.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        self.instance.desired == Desired::Run && self.is_in(Phase::Running)
+        self.instance.desired == Desired::Run
+            && self.is_in(Phase::Running)
+            && !self.instance.waits_for_node()
     }
 
     /// Returns whether requests may still reach the instance, whatever its desired state. An

@@ -9,7 +9,7 @@
 //! If the old instance must stop first, it serves until nothing else blocks the new one. Otherwise
 //! it stays on standby briefly after the new one is ready, and serves again if that fails. An old
 //! instance that has served is not stopped for missing a probe, and an update never interrupts a
-//! running task.
+//! running task. In a cluster, an instance that must leave its node is replaced like an outdated one.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,15 @@ use crate::backoff::{
     NEVER_MS, RestartState, backoff, format_delay, given_up_message, is_backing_off,
     next_restart_state,
 };
-use crate::place::{PlacementRequest, place};
+use crate::observed::group_by_slot;
 use crate::{
-    DataDirectories, Desired, Instance, Job, JobState, JobSummary, NodeLoad, ObservedInstance,
-    PortHolder, ServiceState, VersionRequirement, unmet_reason,
+    ClusterView, DataDirectories, Desired, Instance, Job, JobState, JobSummary, NodeLoad,
+    ObservedInstance, PortHolder, Reservation, ServiceState, VersionRequirement, unmet_reason,
 };
 
 use slot::{RunState, SlotInstances, run_state};
 
+mod nodes;
 mod slot;
 
 /// The time a new instance must stay ready before its predecessor is stopped.
@@ -51,6 +52,8 @@ pub struct JobView<'a> {
     /// The nodes and their load, including this job's instances. An instance on an unlisted node is
     /// lost.
     pub nodes: &'a [NodeLoad],
+    /// Replaces `nodes` in a cluster.
+    pub cluster: Option<&'a ClusterView<'a>>,
     /// The id suffix for new instances. Must be greater than any used before.
     pub serial: u64,
 }
@@ -62,7 +65,7 @@ pub struct ReconcilePlan {
     pub actions: Vec<ReconcileAction>,
     /// The time to reconcile again even if nothing changes, in milliseconds since the Unix epoch.
     pub wake_at_ms: Option<u64>,
-    /// Whether an instance is waiting for a node with free capacity.
+    /// Whether the job is waiting for instances of other jobs to leave a node.
     pub needs_capacity: bool,
 }
 
@@ -70,7 +73,7 @@ pub struct ReconcilePlan {
 pub enum ReconcileAction {
     /// Creates an instance, which is either held or started at once.
     Create(Instance),
-    /// Updates the wait reasons of a held instance.
+    /// Updates the wait reasons of an instance.
     Hold { id: String, wait_reasons: Vec<String> },
     /// Deletes the record of an instance that ended, was never started, or is lost.
     Remove { id: String },
@@ -118,17 +121,28 @@ fn rebuild_job(job: &Job, directory: u32) -> Job {
 }
 
 fn plan_job(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
-    let mut planner = Planner { view, now_ms, plan: ReconcilePlan::default(), starts: Vec::new() };
+    let is_established = view.cluster.is_some()
+        && view.instances.iter().any(|i| i.is_current(view.job) && i.has_served());
+    let mut planner = Planner {
+        view,
+        now_ms,
+        is_established,
+        plan: ReconcilePlan::default(),
+        starts: Vec::new(),
+    };
     match view.job.state {
         JobState::Run => planner.plan_running(),
         JobState::Remove | JobState::Stop => planner.plan_shutdown(),
     }
+    planner.follow_nodes();
     planner.plan
 }
 
 struct Planner<'a> {
     view: &'a JobView<'a>,
     now_ms: u64,
+    /// Whether the current version has served in a cluster, so new instances are replacements.
+    is_established: bool,
     plan: ReconcilePlan,
     /// Instances that can start as soon as they are placed.
     starts: Vec<PendingStart<'a>>,
@@ -141,9 +155,10 @@ enum PendingStart<'a> {
 
 impl<'a> Planner<'a> {
     fn plan_running(&mut self) {
-        let desired = self.view.job.spec.instances;
-        let is_wanted = |observed: &&ObservedInstance<'a>| observed.instance.slot < desired;
         let view = self.view;
+        let desired: Vec<_> =
+            view.cluster.map_or_else(|| (0..view.job.spec.instances).collect(), ClusterView::slots);
+        let is_wanted = |i: &&ObservedInstance<'a>| desired.binary_search(&i.instance.slot).is_ok();
         for surplus in view.instances.iter().filter(|observed| !is_wanted(observed)) {
             self.stop_or_remove(*surplus);
         }
@@ -153,8 +168,10 @@ impl<'a> Planner<'a> {
             view.instances.iter().filter(is_live).for_each(|owner| self.stop_or_remove(*owner));
             return;
         }
-        let mut slots: Vec<_> =
-            (0..desired).map(|number| SlotInstances::new(view, number)).collect();
+        let mut grouped = group_by_slot(&view.instances);
+        let classify =
+            |slot| SlotInstances::new(view, slot, grouped.remove(&slot).unwrap_or_default());
+        let mut slots: Vec<_> = desired.iter().copied().map(classify).collect();
         // Only the last slot keeps its old instance on standby. More would use too many resources,
         // and a version that fails in an earlier slot halts the update anyway.
         let is_last = slots.iter().filter(|slot| slot.old.is_some()).count() == 1;
@@ -169,7 +186,9 @@ impl<'a> Planner<'a> {
         if all_stable && let Some(next) = outdated.min_by_key(is_ready) {
             next.should_replace = true;
         }
-        for slot in &slots {
+        for slot in &mut slots {
+            // A move that starts first takes no instance away, so it need not wait for its turn.
+            slot.should_replace |= self.is_moving(slot) && !self.stops_first(slot);
             self.plan_slot(slot);
         }
         self.place_pending();
@@ -235,6 +254,7 @@ impl<'a> Planner<'a> {
             restarts: last.map_or(0, |last| next_restart_count(last, job)),
             not_before_ms: restart.not_before_ms,
             created_ms: self.now_ms,
+            reservation: self.view.cluster.map(|_| Reservation::of(&job.spec)),
             previous_exit: restart.previous_exit,
         };
         instance.wait_reasons = self.check_blockers(slot, &instance);
@@ -259,7 +279,7 @@ impl<'a> Planner<'a> {
         } else if let Some(stable_at_ms) = self.stable_at_ms(slot) {
             self.wake_at(stable_at_ms);
         } else if let Some(serving) = slot.old
-            && (current.is_ready() || self.stops_first(slot))
+            && (self.is_available(current) || self.stops_first(slot))
         {
             self.stop_or_remove(serving);
         }
@@ -321,7 +341,7 @@ impl<'a> Planner<'a> {
     /// Returns the reasons, other than placement, why the slot's next instance cannot start. Stops
     /// its predecessor if that is the only blocker.
     fn check_blockers(&mut self, slot: &SlotInstances<'a>, instance: &Instance) -> Vec<String> {
-        let has_run = slot.current_attempted || instance.restarts > 0;
+        let has_run = slot.current_attempted || instance.restarts > 0 || self.is_established;
         let mut wait_reasons = self.blockers_outside_slot(instance, has_run);
         let blocking_old = slot.old.filter(|_| self.stops_first(slot));
         let is_occupied = blocking_old.is_some() || slot.stopping_count() > 0;
@@ -334,6 +354,9 @@ impl<'a> Planner<'a> {
             let restart = format!("`synod restart {}` stops it", self.view.job.spec.name);
             wait_reasons.push(format!("the previous run has not finished; {restart}"));
             return wait_reasons;
+        }
+        if let Some(reason) = blocking_old.and_then(|_| self.reason_to_keep(slot)) {
+            return vec![reason];
         }
         blocking_old.into_iter().for_each(|old| self.stop_or_remove(old));
         wait_reasons.push("the previous instance has not exited".to_owned());
@@ -370,43 +393,12 @@ impl<'a> Planner<'a> {
         let has_failed =
             |need: &JobSummary| need.kind == Kind::Task && need.state == ServiceState::Failed;
         let applies = |need: &&Need| {
-            !(skips_failed_tasks && needs.get(&need.service).is_some_and(has_failed))
+            !(skips_failed_tasks && needs.get(&need.service).is_some_and(has_failed)
+                || has_run && self.tolerates(need))
         };
         wait_reasons.extend(job.spec.needs.iter().filter(applies).filter_map(unmet));
         wait_reasons.extend(self.view.port_holders.iter().map(ToString::to_string));
         wait_reasons
-    }
-
-    /// Places all pending starts as one batch.
-    fn place_pending(&mut self) {
-        let job = self.view.job;
-        let request = PlacementRequest {
-            app: job.app.clone(),
-            service: job.spec.name.clone(),
-            node: job.environment.as_ref().map(|environment| environment.node.clone()),
-        };
-        let batch = vec![request; self.starts.len()];
-        let placed = place(&batch, self.view.nodes);
-        for (start, node) in std::mem::take(&mut self.starts).into_iter().zip(placed) {
-            self.plan.needs_capacity |= node.is_err();
-            match (start, node) {
-                (PendingStart::Held(held), Ok(node)) => {
-                    self.plan.actions.push(ReconcileAction::Run { id: held.id.clone(), node });
-                }
-                (PendingStart::Held(held), Err(reasons)) => {
-                    self.hold(held, vec![reasons.to_string()]);
-                }
-                (PendingStart::New(mut new), Ok(node)) => {
-                    new.desired = Desired::Run;
-                    new.node = Some(node);
-                    self.plan.actions.push(ReconcileAction::Create(*new));
-                }
-                (PendingStart::New(mut new), Err(reasons)) => {
-                    new.wait_reasons = vec![reasons.to_string()];
-                    self.plan.actions.push(ReconcileAction::Create(*new));
-                }
-            }
-        }
     }
 
     /// Stops all instances once the dependents have stopped, then removes the job if desired.

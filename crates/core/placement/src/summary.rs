@@ -3,6 +3,7 @@
 use synod_spec::{Kind, RestartWhen};
 
 use crate::backoff::{NEVER_MS, backoff, format_delay, given_up_message};
+use crate::observed::group_by_slot;
 use crate::{Desired, Instance, Job, JobState, ObservedInstance, Phase};
 
 /// The status of a service.
@@ -92,10 +93,11 @@ pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
         }
         return summary;
     }
-    let slots: Vec<_> = (0..desired).map(|slot| SlotSummary::new(job, instances, slot)).collect();
+    let slots: Vec<_> = slot_summaries(job, instances);
     let count = |test: fn(&SlotSummary) -> bool| {
         u32::try_from(slots.iter().filter(|slot| test(slot)).count()).unwrap_or(u32::MAX)
     };
+    summary.desired = count(|_| true);
     summary.running = count(|slot| slot.running);
     summary.ready = count(|slot| slot.progress == SlotProgress::Ready);
     let outdated = instances.iter().any(|i| !i.is_current(job) && i.may_serve());
@@ -121,6 +123,19 @@ pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
         summary.reason = summary.reason.or_else(|| update_reason(job, instances));
     }
     summary
+}
+
+/// Summarizes each desired slot. A daemon has as many as the control loop has filled.
+fn slot_summaries(job: &Job, instances: &[ObservedInstance<'_>]) -> Vec<SlotSummary> {
+    let mut slots = group_by_slot(instances);
+    if job.spec.place.per_node {
+        slots.retain(|_, slot| slot.iter().any(|i| i.instance.desired != Desired::Stop));
+        if !slots.is_empty() {
+            return slots.values().map(|slot| SlotSummary::new(job, slot)).collect();
+        }
+    }
+    let numbers = 0..job.spec.instances;
+    numbers.map(|slot| SlotSummary::new(job, &slots.remove(&slot).unwrap_or_default())).collect()
 }
 
 /// Describes an outdated instance that is still serving, if there is one.
@@ -157,8 +172,8 @@ struct SlotSummary {
 }
 
 impl SlotSummary {
-    fn new(job: &Job, instances: &[ObservedInstance<'_>], slot: u32) -> Self {
-        let in_slot = || instances.iter().filter(|observed| observed.instance.slot == slot);
+    fn new(job: &Job, instances: &[ObservedInstance<'_>]) -> Self {
+        let in_slot = || instances.iter();
         let current = || in_slot().filter(|observed| observed.is_current(job));
         let running = in_slot().any(ObservedInstance::is_running);
         let is_ready = |observed: &ObservedInstance<'_>| {
@@ -197,6 +212,9 @@ fn progress(job: &Job, newest: ObservedInstance<'_>) -> (SlotProgress, Option<St
             Some(failed) => (SlotProgress::Failed, Some(failed)),
             None => (SlotProgress::Held, waits),
         };
+    }
+    if instance.waits_for_node() {
+        return (SlotProgress::Running, Some(instance.wait_reasons.join("; ")));
     }
     let reason = status.and_then(|status| status.reason.clone()).or_else(|| {
         let previous = instance.previous_exit.as_ref().filter(|exit| exit.failure)?;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::{
-    Artifact, ConfigSpec, Container, FileSource, Listener, Reload, Resilience, Resources, Route,
-    SecretSource, Template,
+    Artifact, ConfigSpec, Container, FileSource, Listener, Placement, Reload, Resilience,
+    Resources, Route, SecretSource, Template,
 };
 
 /// An app with every default filled in.
@@ -93,6 +93,7 @@ pub struct Service {
     pub container: Option<Box<Container>>,
     pub artifact: Option<Artifact>,
     pub resources: Resources,
+    pub place: Placement,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,8 +10,10 @@ mod container;
 mod install;
 mod listener;
 mod path;
+mod placement;
 mod policy;
 mod probe;
+mod relocation;
 mod route;
 mod scheme;
 mod service;
@@ -27,16 +29,18 @@ pub use config::{
 };
 pub use container::{
     Artifact, Container, Dockerfile, DockerfileBuild, Image, ImageSource, Mount, MountSource,
-    NetworkMode, Resources,
+    NetworkMode, NodePull, Resources,
 };
 pub use install::is_install_only;
 pub use listener::Listener;
 pub use path::resolve_path;
+pub use placement::Placement;
 pub use policy::{
     ApiKeyAuth, Auth, AuthEndpoint, Balance, Breaker, Cors, ForwardAuth, HeaderChanges, JwtAuth,
     JwtKeys, Policies, RateKey, RateLimit, Resilience, Retry,
 };
 pub use probe::ProbeRole;
+pub use relocation::{NODE_DIR, PROJECT_DIR, path_on_node};
 pub use route::{
     AggregatePart, DirectResponse, ROUTE_TIMEOUT, Redirect, Rewrite, Route, RouteAction,
     RouteConditions, RouteTarget, RouteTls, StickyKey,

@@ -105,6 +105,7 @@ async fn declare_app(store: &MemoryStore) {
         resources: Resources::default(),
         close_stdin: false,
         merge_otel_env: false,
+        place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),
@@ -169,6 +170,7 @@ fn instance(serial: u64, desired: Desired) -> Instance {
         restarts: 0,
         not_before_ms: 0,
         created_ms: serial,
+        reservation: None,
         previous_exit: None,
     }
 }

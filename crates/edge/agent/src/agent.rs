@@ -10,6 +10,7 @@ mod gateway_progress;
 mod instance;
 mod networks;
 mod ports;
+mod quorum_check;
 mod registration;
 mod status_queue;
 
@@ -37,6 +38,7 @@ use crate::caller_env::EnvironmentStore;
 use crate::current_process::current_executable;
 use crate::last_start;
 use crate::probe::ProbeRegistry;
+use crate::resolved_service::ProgramSource;
 use crate::token::TokenRegistry;
 use crate::values::{NoValues, ValueSource};
 use context::AgentContext;
@@ -44,6 +46,7 @@ pub use gateway_progress::GatewayProgress;
 use instance::{DesiredMode, InstanceTask};
 use networks::Networks;
 use ports::PortAllocator;
+use quorum_check::QuorumCheck;
 use status_queue::StatusQueue;
 
 /// The maximum number of instances per node. Each uses a few of the daemon's file descriptors.
@@ -80,6 +83,9 @@ pub struct AgentOptions {
     pub data_dir: PathBuf,
     /// The store with the assignments.
     pub store: Arc<dyn Store>,
+    /// In a cluster, the servers' store without a cache. While it is unreachable, the agent restarts
+    /// crashed instances by itself.
+    pub servers: Option<Arc<dyn Store>>,
     /// The registry revisions that the gateway has applied.
     pub gateway: GatewayProgress,
     /// The probers of this node, through which an immediate probe can be requested.
@@ -97,6 +103,8 @@ pub struct AgentOptions {
     pub environments: EnvironmentStore,
     /// The contents of configurations and secrets.
     pub values: Arc<dyn ValueSource>,
+    /// `None` outside a cluster.
+    pub programs: Option<Arc<dyn ProgramSource>>,
     /// The log size limits per slot.
     pub log_limits: SegmentLimits,
     /// The time by which the node's keys outlive the agent.
@@ -119,11 +127,13 @@ impl AgentOptions {
             environments: EnvironmentStore::new(&data_dir),
             data_dir,
             store,
+            servers: None,
             gateway,
             probes: ProbeRegistry::default(),
             gateway_port: None,
             tokens: None,
             values: Arc::new(NoValues),
+            programs: None,
             tasks,
             shim: vec![current_executable().into(), "shim".into()],
             log_limits: SegmentLimits::default(),
@@ -165,7 +175,7 @@ impl Agent {
             let tasks = options.tasks.clone();
             let _cancel_guard = CancelOnDrop(tasks.clone());
             let store = options.store.clone();
-            let lease = Arc::new(NodeLease::grant(store.clone(), options.lease_ttl).await?);
+            let lease = Arc::new(grant_lease(&options).await?);
             let (assigned, mut assignments) =
                 AssignmentWatch::open(store.clone(), &options.node).await?;
             let writer = assignments.writer();
@@ -190,6 +200,10 @@ impl Agent {
             let networks =
                 Arc::new(Networks::new(options.data_dir.clone(), addresses_rx.clone(), api_port));
             tasks.spawn(TaskKind::long_running("networks"), networks.clone().run());
+            if options.servers.is_some() {
+                let watch = networks.clone().watch_cluster(store.clone(), &options.node).await?;
+                tasks.spawn(TaskKind::long_running("cluster-network"), watch);
+            }
 
             let (finished_tx, mut finished_rx) = mpsc::channel(FINISHED_QUEUE_CAPACITY);
             let context = Arc::new(AgentContext {
@@ -198,6 +212,7 @@ impl Agent {
                 data_dir: options.data_dir,
                 shim_launcher: ShimLauncher::new(options.shim),
                 registry: Registry::new(store),
+                quorum: options.servers.map(QuorumCheck::new),
                 lease,
                 statuses,
                 addresses: addresses_rx,
@@ -205,6 +220,7 @@ impl Agent {
                 probes: options.probes,
                 environments: options.environments,
                 values: options.values,
+                programs: options.programs,
                 log_limits: options.log_limits,
                 tokens: options.tokens,
                 networks,
@@ -248,6 +264,7 @@ impl Agent {
     ) -> Result<(), Error> {
         for assignment in assigned {
             let key = (assignment.instance.app.clone(), assignment.instance.id.clone());
+            self.record_slot_paths(&assignment);
             self.assignments.insert(key, assignment);
         }
         let instances = self.context.data_dir.join("instances");
@@ -304,7 +321,9 @@ impl Agent {
             }
             (None, None) => (DesiredMode::Stop, None),
         };
+        let assignment = assignment.cloned();
         let mut task = self.create_task(&key, record.created_ms, desired, last_status);
+        assignment.iter().for_each(|assignment| task.allow_local_restart(assignment));
         task.reclaim(&record);
         Some((key, task, record))
     }
@@ -321,6 +340,7 @@ impl Agent {
             AssignmentChange::Set(assignment) => {
                 let key = (assignment.instance.app.clone(), assignment.instance.id.clone());
                 let service = assignment.job.spec.name.clone();
+                self.record_slot_paths(&assignment);
                 self.assignments.insert(key.clone(), assignment);
                 self.delete_unneeded_data(&key.0, &service);
                 key
@@ -403,6 +423,7 @@ impl Agent {
             previous,
         );
         task.join_network(&assignment);
+        task.allow_local_restart(&assignment);
         self.spawn(key.clone(), async move { task.run_without_record(Some(assignment)).await });
     }
 
@@ -439,6 +460,20 @@ impl Agent {
             let _guard = guard;
             task.await;
         });
+    }
+}
+
+/// Retries in a cluster, whose nodes outlast the outages of its servers.
+async fn grant_lease(options: &AgentOptions) -> Result<NodeLease, synod_registry::Error> {
+    loop {
+        match NodeLease::grant(options.store.clone(), options.lease_ttl).await {
+            Err(error) if options.servers.is_some() => {
+                tracing::warn!(%error, "failed to get the node's lease; retrying");
+                // No event announces that the servers are back.
+                tokio::time::sleep(quorum_check::RECHECK_INTERVAL).await;
+            }
+            granted => return granted,
+        }
     }
 }
 
@@ -494,10 +529,10 @@ fn network_id() -> Option<String> {
 async fn register_node(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
     let containment = synod_sys::cgroup::containment().to_string();
     let mut attributes = BTreeMap::from([
-        ("arch".to_owned(), std::env::consts::ARCH.to_owned()),
         ("containment".to_owned(), containment),
         ("os".to_owned(), std::env::consts::OS.to_owned()),
     ]);
+    attributes.extend(crate::node_attributes::machine_attributes());
     attributes.extend(network_id().map(|id| (Node::NETWORK.to_owned(), id)));
     let node = Node { name, eligible: true, capacity: NODE_CAPACITY, attributes };
     let mut current = lease.subscribe();

@@ -330,6 +330,7 @@ mod tests {
             resources: Resources::default(),
             close_stdin: false,
             merge_otel_env: false,
+            place: synod_spec::Placement::default(),
             env_files: Vec::new(),
             user: None,
             watch: Vec::new(),

@@ -6,6 +6,7 @@
 
 mod alarms;
 mod cluster;
+pub(crate) mod nodes;
 mod releases;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -304,6 +305,7 @@ mod tests {
             restarts: 0,
             not_before_ms: 0,
             created_ms: 0,
+            reservation: None,
             previous_exit,
         };
         let service = ServiceStatus {

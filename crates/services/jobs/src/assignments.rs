@@ -6,10 +6,10 @@ use std::sync::Arc;
 use synod_controller::RangeWatcher;
 use synod_placement::{Bindings, Instance, InstanceStatus, Job, JobState, ObservedInstance};
 use synod_spec::Kind;
-use synod_store::{Error as StoreError, Store};
+use synod_store::{Error as StoreError, KeyRange, SYNOD, Store};
 
-use crate::mirror::{JobsMirror, MirrorScope};
-use crate::{AppRecord, StatusWriter};
+use crate::mirror::JobsMirror;
+use crate::{AppRecord, StatusWriter, node_filter};
 
 /// An instance that is assigned to a node, with its job and app.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Assignment {
         let job = &self.job;
         job.spec.kind == Kind::Task
             && job.state == JobState::Run
-            && self.instance.slot < job.spec.instances
+            && job.spec.has_slot(self.instance.slot)
             && self.instance.restart_nonce >= job.manual_restart_nonce
             && !self.is_current()
     }
@@ -102,7 +102,9 @@ impl AssignmentWatch {
         store: Arc<dyn Store>,
         node: &str,
     ) -> Result<(Vec<Assignment>, Self), StoreError> {
-        let (mirror, watcher) = JobsMirror::load_and_watch(store.clone(), MirrorScope::All).await?;
+        let mut watcher = RangeWatcher::new(store.clone(), SYNOD, [KeyRange::all()]);
+        let mut mirror = JobsMirror::default();
+        node_filter::apply(&mut mirror, node, &watcher.try_next().await?);
         let (known, unreadable, environment_ids) = Default::default();
         let node = node.to_owned();
         let mut assignments = Self {
@@ -148,15 +150,15 @@ impl AssignmentWatch {
     /// Fails if the store has stopped.
     pub async fn next(&mut self) -> Result<Vec<AssignmentChange>, StoreError> {
         loop {
+            match self.watcher.try_next().await {
+                Ok(update) if node_filter::apply(&mut self.mirror, &self.node, &update) => {}
+                Err(error @ StoreError::Stopped { .. }) => return Err(error),
+                // The watcher retries after an error.
+                Ok(_) | Err(_) => continue,
+            }
             let changes = self.changes();
             if !changes.is_empty() {
                 return Ok(changes);
-            }
-            match self.watcher.try_next().await {
-                Ok(update) => drop(self.mirror.apply(&update)),
-                Err(error @ StoreError::Stopped { .. }) => return Err(error),
-                // The watcher retries.
-                Err(_) => {}
             }
         }
     }

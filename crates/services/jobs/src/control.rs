@@ -9,14 +9,19 @@
 //! The loop has no durable state of its own. The next holder of the epoch resumes from the store.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use synod_controller::LoopCandidate;
+use synod_controller::{LoopCandidate, RoundError};
 use synod_store::{BoxFuture, Error as StoreError, Store};
 
+use nodes::NodeMonitor;
 use reconciler::JobReconciler;
 
+mod app_planner;
 mod batch;
+mod cluster_records;
+mod nodes;
 mod ports;
 mod reconciler;
 
@@ -76,11 +81,16 @@ impl ControlLoop {
                 holder: options.holder.clone(),
                 lease_ttl: options.lease_ttl,
             };
+            let (monitor, was_stale) =
+                (&NodeMonitor::new(options.lost_after), &AtomicBool::new(false));
             let reconciler = |epoch| async move {
-                match JobReconciler::load(store.clone(), options, epoch).await {
-                    Ok(mut reconciler) => reconciler.run().await,
-                    Err(error) => error.into(),
+                // Any other end of a round may mean an outage, so absent nodes get time to return.
+                if !was_stale.swap(false, Ordering::Relaxed) {
+                    monitor.reset();
                 }
+                let error = JobReconciler::new(store.clone(), options, monitor, epoch).run().await;
+                was_stale.store(matches!(error, RoundError::Stale), Ordering::Relaxed);
+                error
             };
             candidate.run(cancel, reconciler).await
         })

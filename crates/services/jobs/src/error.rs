@@ -73,6 +73,13 @@ pub enum ApplyError {
          `synod up` on that node, or stop the service there, copy its data and run `synod up --force`"
     )]
     DataOnOtherNode { app: String, service: String, node: String },
+    /// The release of these nodes cannot read the app.
+    #[error(
+        "app `{app}` needs a newer release on these nodes: {}; nothing was changed. Install it there and run \
+         `synod daemon restart`",
+        nodes.join(", ")
+    )]
+    OutdatedNodes { app: String, nodes: Vec<String> },
     /// Another manifest has the app's name.
     #[error(
         "app `{app}` was already applied from {}, so it cannot be applied from {}; take it down \

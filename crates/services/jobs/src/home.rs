@@ -5,7 +5,7 @@
 //! instances determine the node.
 
 use synod_placement::{CallerEnvRef, Job, JobState};
-use synod_spec::{App, MountSource, Service};
+use synod_spec::App;
 
 use crate::ApplyError;
 use crate::mirror::MirroredApp;
@@ -44,13 +44,16 @@ impl MirroredApp {
 
     /// Fails if running `app` on `node` would start services without the data that they have on another node.
     pub(crate) fn check_move(&self, app: &App, node: &str) -> Result<(), ApplyError> {
-        if !app.services.values().any(has_local_data) {
+        if !app.services.values().any(|it| it.has_local_data() && !it.is_relocated()) {
             return Ok(());
         }
         let is_here = self.home_node() == Some(node);
         for job in self.jobs.values().map(|job| &job.value) {
             let is_leftover = is_here && job.state == JobState::Remove;
-            if has_local_data(&job.spec)
+            // A relocated service stays with its data, whichever node applies it.
+            let spec = app.services.get(&job.spec.name).unwrap_or(&job.spec);
+            if job.spec.has_local_data()
+                && !spec.is_relocated()
                 && !is_leftover
                 && let Some(other) = self.other_node(job, node)
             {
@@ -63,11 +66,4 @@ impl MirroredApp {
         }
         Ok(())
     }
-}
-
-fn has_local_data(service: &Service) -> bool {
-    let mut sources = service.mounts().iter().map(|mount| &mount.source);
-    service.data.is_some()
-        || sources
-            .any(|source| matches!(source, MountSource::Anonymous | MountSource::Volume { .. }))
 }

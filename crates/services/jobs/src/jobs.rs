@@ -26,6 +26,7 @@ use crate::{
 pub use prepare::{JobValues, PreparedApply, RunningApps};
 
 mod diff;
+mod node_formats;
 mod prepare;
 mod rebuild;
 

@@ -165,7 +165,9 @@ impl MirroredApp {
 
     /// Returns the instances of a service by slot, oldest first within a slot.
     pub(crate) fn instances_of(&self, service: &str) -> Vec<ObservedInstance<'_>> {
-        let all = self.instances.values().map(|instance| &*instance.value);
+        // Each id starts with `<service>-`, and `.` is the character after `-`.
+        let range = self.instances.range(format!("{service}-")..format!("{service}."));
+        let all = range.map(|(_, instance)| &*instance.value);
         let matching = all.filter(|instance| instance.service == service);
         let observed = matching
             .map(|instance| ObservedInstance { instance, status: self.statuses.get(&instance.id) });

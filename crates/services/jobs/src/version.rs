@@ -1,6 +1,6 @@
 //! The version of a job: a digest of everything that a running process depends on.
 //!
-//! The instance count, dependencies and restart policy only concern the control plane, so changing
+//! The instance count, placement, dependencies and restart policy only concern the control plane, so changing
 //! them restarts nothing. The digest includes the build's output but not its command, and the
 //! content of an image or artifact but not its name. Published ports only concern the gateway.
 //!
@@ -48,6 +48,7 @@ pub(crate) fn version(
         container,
         artifact,
         resources,
+        place: _,
     } = spec;
     let corrupt = |error: serde_json::Error| CorruptValueError {
         key: spec.name.clone(),
@@ -132,11 +133,12 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         container,
         artifact,
         resources,
+        place,
     } = old;
     let same_ports = without_publish(ports) == without_publish(&new.ports);
     let fields = [
         ("name", *name != new.name),
-        ("kind", *kind != new.kind),
+        ("kind", *kind != new.kind || place.per_node != new.place.per_node),
         ("run", *run != new.run),
         ("dir", *dir != new.dir),
         ("data", *data != new.data),
@@ -162,6 +164,8 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         ("balance", resilience.balance != new.resilience.balance),
         ("artifact", *artifact != new.artifact),
         ("resources", *resources != new.resources),
+        ("place", place.require != new.place.require || place.spread != new.place.spread),
+        ("architecture", place.architecture != new.place.architecture),
         ("merge_otel_env", *merge_otel_env != new.merge_otel_env),
     ];
     let container_fields = match (container, &new.container) {

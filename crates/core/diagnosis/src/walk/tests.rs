@@ -61,6 +61,7 @@ fn failed(name: &str, cause: ExitCause, output: &[&str]) -> ServiceFacts {
         restarts: 3,
         not_before_ms: 0,
         created_ms: 0,
+        reservation: None,
         previous_exit: Some(exit),
     };
     ServiceFacts {
@@ -237,6 +238,7 @@ fn distinguishes_wrong_port_from_slow_start() {
         ready_ms: None,
         files_unchanged: true,
         has_private_ports: false,
+        address: None,
         unenforced_limits: Vec::new(),
         exit: None,
         bindings: Bindings::default(),

@@ -27,7 +27,11 @@ pub(super) fn run_state(view: &JobView<'_>, observed: ObservedInstance<'_>) -> R
         return RunState::Held;
     }
     let node_exists = |name: &String| view.nodes.iter().any(|load| load.node.name == *name);
-    if !instance.node.as_ref().is_some_and(node_exists) {
+    let is_lost = match view.cluster {
+        Some(cluster) => cluster.is_lost(instance),
+        None => !instance.node.as_ref().is_some_and(node_exists),
+    };
+    if is_lost {
         return RunState::Dead;
     }
     if instance.desired == Desired::Stop { RunState::Stopping } else { RunState::Live }
@@ -41,7 +45,7 @@ pub(super) struct SlotInstances<'a> {
     pub(super) done: Option<ObservedInstance<'a>>,
     /// The running or held instance of the current version.
     pub(super) current: Option<ObservedInstance<'a>>,
-    /// An instance of an older version that keeps working until it is replaced.
+    /// An instance of an older version, or on the wrong node, that works until it is replaced.
     pub(super) old: Option<ObservedInstance<'a>>,
     /// Instances to remove in any case: duplicates, and outdated instances that never served.
     pub(super) surplus: Vec<ObservedInstance<'a>>,
@@ -58,9 +62,11 @@ pub(super) struct SlotInstances<'a> {
 }
 
 impl<'a> SlotInstances<'a> {
-    pub(super) fn new(view: &JobView<'a>, number: u32) -> Self {
-        let mut instances = view.instances.clone();
-        instances.retain(|observed| observed.instance.slot == number);
+    pub(super) fn new(
+        view: &JobView<'a>,
+        number: u32,
+        mut instances: Vec<ObservedInstance<'a>>,
+    ) -> Self {
         instances.sort_by_key(|observed| (observed.instance.serial(), &observed.instance.id));
         let mut slot = Self {
             number,
@@ -86,6 +92,7 @@ impl<'a> SlotInstances<'a> {
         let state = run_state(view, observed);
         // Held but running: this control plane never produces that state.
         let is_inconsistent = state == RunState::Live && observed.instance.desired == Desired::Hold;
+        let must_move = view.cluster.is_some_and(|cluster| cluster.is_misplaced(observed.instance));
         match state {
             RunState::Dead => {
                 if observed.has_finished(view.job) {
@@ -94,7 +101,7 @@ impl<'a> SlotInstances<'a> {
                 self.current_attempted |= is_current;
                 self.dead.push(observed);
             }
-            RunState::Held | RunState::Live if is_current && !is_inconsistent => {
+            RunState::Held | RunState::Live if is_current && !is_inconsistent && !must_move => {
                 let better = |old: &ObservedInstance<'_>| rank(view, observed) >= rank(view, *old);
                 let wins = self.current.as_ref().is_none_or(better);
                 let loser = if wins { self.current.replace(observed) } else { Some(observed) };

@@ -138,6 +138,7 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             restarts: 0,
             not_before_ms: 995_000 + backoff,
             created_ms: 900_000,
+            reservation: None,
             previous_exit: None,
         };
         let status = status.map(|(phase, ready, failure)| InstanceStatus {
@@ -146,6 +147,7 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             ready: ready && phase == Phase::Running,
             files_unchanged: false,
             has_private_ports: false,
+            address: None,
             unenforced_limits: Vec::new(),
             standby_address: None,
             reason: None,

@@ -3,6 +3,7 @@
 mod app;
 mod app_convergence;
 mod convergence;
+mod local_restart;
 mod model;
 mod order;
 mod rebuilding;

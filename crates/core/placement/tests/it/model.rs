@@ -94,6 +94,7 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         resources: Resources::default(),
         close_stdin: false,
         merge_otel_env: false,
+        place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),
@@ -181,6 +182,7 @@ impl JobModel {
         self.serial += 1;
         let nodes = self.loads();
         let view = JobView {
+            cluster: None,
             job: &self.job,
             instances: self.observed(),
             needs: self.needs.clone(),
@@ -490,6 +492,7 @@ fn starting_status(id: &str) -> InstanceStatus {
         ready: false,
         files_unchanged: false,
         has_private_ports: false,
+        address: None,
         unenforced_limits: Vec::new(),
         standby_address: None,
         reason: None,

@@ -128,6 +128,7 @@ impl AgentHarness {
             resources: Resources::default(),
             close_stdin: false,
             merge_otel_env: false,
+            place: synod_spec::Placement::default(),
             env_files: Vec::new(),
             user: None,
             watch: Vec::new(),
@@ -373,6 +374,7 @@ pub(crate) fn instance(id: &str, service: &str, desired: Desired) -> Instance {
         restarts: 0,
         not_before_ms: 0,
         created_ms: 1,
+        reservation: None,
         previous_exit: None,
     }
 }

@@ -1,8 +1,10 @@
 //! Collects placement actions into one transaction.
 
+use synod_controller::VersionedRecord;
 use synod_placement::{Desired, Instance, Job, ReconcileAction};
-use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, SYNOD};
+use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, Revision, SYNOD};
 
+use crate::DataBinding;
 use crate::jobs::unchanged_condition;
 use crate::keys::{self, CorruptValueError};
 use crate::mirror::{MirroredApp, Versioned};
@@ -32,6 +34,26 @@ impl ActionBatch {
     /// reserved for the control loop's fencing token (its epoch).
     pub(super) fn has_capacity(&self) -> bool {
         self.ops.len().max(self.compares.len() + 1) + 3 <= self.max_ops
+    }
+
+    /// Leaves no capacity, because further decisions depend on this batch.
+    pub(super) fn close(&mut self) {
+        self.max_ops = 0;
+    }
+
+    /// Binds a slot to `node`, or checks that its binding is still the one of revision `bound_at`.
+    pub(super) fn bind(&mut self, job: &Job, slot: u32, node: &str, bound_at: Option<Revision>) {
+        let key = DataBinding::key(&job.app, &job.spec.name, slot);
+        if let Some(revision) = bound_at {
+            return self.compares.push(unchanged_condition(key, revision));
+        }
+        let range = KeyRange::key(key.clone());
+        self.compares.push(Compare { keyspace: SYNOD, range, check: KeyCheck::Absent });
+        self.ops.push(Op::Put(Put::new(
+            SYNOD,
+            key,
+            DataBinding { node: node.to_owned() }.encode(),
+        )));
     }
 
     pub(super) fn push(

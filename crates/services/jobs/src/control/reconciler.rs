@@ -5,20 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_controller::{Epoch, RangeUpdate, RangeWatcher, RoundError};
-use synod_placement::{
-    Desired, JobState, JobSummary, JobView, Node, NodeLoad, ObservedInstance, ReconcileAction,
-    ReconcilePlan, ServiceState, reconcile, summary,
-};
-use synod_spec::{Kind, Service};
-use synod_store::{Error as StoreError, EventKind, KeyValue, Store};
+use synod_store::{EventKind, KeyRange, KeyValue, SYNOD, Store};
 use tokio::time::Instant;
 
 use super::ControlLoopOptions;
+use super::app_planner::AppPlanner;
 use super::batch::ActionBatch;
+use super::cluster_records::{Affected, ClusterRecords};
+use super::nodes::NodeMonitor;
 use super::ports;
 use crate::AppState;
 use crate::keys::ObjectKey;
-use crate::mirror::{JobsMirror, MirrorScope, MirroredApp};
+use crate::mirror::JobsMirror;
 
 /// An app name and a service name.
 type JobName = (String, String);
@@ -28,6 +26,8 @@ pub(super) struct JobReconciler<'a> {
     options: &'a ControlLoopOptions,
     epoch: Epoch,
     mirror: JobsMirror,
+    records: ClusterRecords,
+    monitor: &'a NodeMonitor,
     watcher: RangeWatcher,
     /// The store's limit on operations per transaction.
     max_ops: usize,
@@ -38,42 +38,38 @@ pub(super) struct JobReconciler<'a> {
     timers: BTreeMap<JobName, Instant>,
     /// Jobs that wait for capacity on a node.
     unplaced: BTreeSet<JobName>,
-    /// The time at which each node that still has instances disappeared.
-    absent_since: BTreeMap<String, Instant>,
-    /// The time at which the next absent node counts as lost.
-    next_node_lost_at: Option<Instant>,
     /// Corrupt keys that have been logged.
     logged_corrupt_keys: BTreeSet<String>,
 }
 
 impl<'a> JobReconciler<'a> {
-    pub(super) async fn load(
+    pub(super) fn new(
         store: Arc<dyn Store>,
         options: &'a ControlLoopOptions,
+        monitor: &'a NodeMonitor,
         epoch: Epoch,
-    ) -> Result<Self, StoreError> {
-        let max_ops = store.capabilities().max_ops;
-        let (mirror, watcher) = JobsMirror::load_and_watch(store, MirrorScope::All).await?;
-        let (dirty, timers, unplaced, absent_since, lost_at, reported) = Default::default();
-        let mut reconciler = Self {
+    ) -> Self {
+        Self {
             options,
             epoch,
-            mirror,
-            watcher,
-            max_ops,
-            dirty,
-            timers,
-            unplaced,
-            absent_since,
-            next_node_lost_at: lost_at,
-            logged_corrupt_keys: reported,
-        };
-        reconciler.mark_all();
-        Ok(reconciler)
+            mirror: JobsMirror::default(),
+            records: ClusterRecords::default(),
+            monitor,
+            max_ops: store.capabilities().max_ops,
+            watcher: RangeWatcher::new(store, SYNOD, [KeyRange::all()]),
+            dirty: BTreeMap::new(),
+            timers: BTreeMap::new(),
+            unplaced: BTreeSet::new(),
+            logged_corrupt_keys: BTreeSet::new(),
+        }
     }
 
     /// Reconciles changes until the loop is interrupted.
     pub(super) async fn run(&mut self) -> RoundError {
+        match self.watcher.try_next().await {
+            Ok(snapshot) => self.load(&snapshot),
+            Err(error) => return error.into(),
+        }
         loop {
             let result = match self.dirty.keys().next().cloned() {
                 Some(app) => self.reconcile_app(&app).await,
@@ -87,7 +83,7 @@ impl<'a> JobReconciler<'a> {
 
     /// Waits for a store update or a timer, and handles it.
     async fn advance(&mut self) -> Result<(), RoundError> {
-        let wake = self.timers.values().copied().chain(self.next_node_lost_at).min();
+        let wake = self.timers.values().copied().chain(self.monitor.next_change()).min();
         // Without a timer, use a distant deadline.
         let deadline = wake.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400));
         // Biased, so that timers see the newest state.
@@ -99,23 +95,33 @@ impl<'a> JobReconciler<'a> {
         Ok(())
     }
 
+    fn load(&mut self, snapshot: &RangeUpdate) {
+        self.mirror.apply(snapshot);
+        self.records = ClusterRecords::default();
+        for (kind, kv) in snapshot.changes() {
+            self.records.on_change(kind, kv);
+        }
+        self.mark_all();
+    }
+
     fn on_update(&mut self, update: &RangeUpdate) {
         if update.is_snapshot() {
-            self.mirror.apply(update);
-            return self.mark_all();
+            self.monitor.restart_grace();
+            return self.load(update);
         }
         for (kind, kv) in update.changes() {
             self.on_change(kind, kv);
+        }
+        for (app, services) in &mut self.dirty {
+            services
+                .extend(self.mirror.apps.get(app).into_iter().flat_map(ports::affected_services));
         }
         self.mirror.revision = update.revision();
     }
 
     fn on_timer(&mut self) {
         let now = Instant::now();
-        if self.next_node_lost_at.is_some_and(|at| at <= now) {
-            self.next_node_lost_at = None;
-            self.mark_all();
-        }
+        self.update_presence();
         let due: Vec<_> = self.timers.iter().filter(|(_, at)| **at <= now).collect();
         let due: Vec<JobName> = due.into_iter().map(|(name, _)| name.clone()).collect();
         for name in due {
@@ -124,9 +130,21 @@ impl<'a> JobReconciler<'a> {
         }
     }
 
+    fn update_presence(&mut self) {
+        if self.monitor.update(&self.mirror, &self.records) {
+            self.mark_all();
+        }
+    }
+
     /// Applies a change to the mirror, and marks the jobs that it may affect as dirty.
     fn on_change(&mut self, kind: EventKind, kv: &KeyValue) {
-        let Some(key) = ObjectKey::parse(&kv.key) else { return };
+        let Some(key) = ObjectKey::parse(&kv.key) else {
+            return match self.records.on_change(kind, kv) {
+                Some(Affected::All) => self.mark_all(),
+                Some(Affected::App(app)) => self.mark_app(&app),
+                None => {}
+            };
+        };
         let service = |mirror: &JobsMirror, app: &str, id: &str| {
             let instance = mirror.apps.get(app)?.instances.get(id)?;
             Some(instance.value.service.clone())
@@ -138,16 +156,12 @@ impl<'a> JobReconciler<'a> {
             }
             _ => None,
         };
-        self.mirror.on_change(kind, kv);
+        self.apply_in_own_time(key, kind, kv);
         match key {
             ObjectKey::App { app } | ObjectKey::Job { app, .. } => self.mark_app(app),
             ObjectKey::Instance { app, id } | ObjectKey::Status { app, id } => {
                 if let Some(service) = before.or_else(|| service(&self.mirror, app, id)) {
                     self.mark_related(app, &service);
-                }
-                if let Some(state) = self.mirror.apps.get(app) {
-                    let affected = ports::affected_services(state);
-                    self.dirty.entry(app.to_owned()).or_default().extend(affected);
                 }
                 if kind == EventKind::Delete || matches!(key, ObjectKey::Status { .. }) {
                     // The change may have freed capacity.
@@ -155,7 +169,25 @@ impl<'a> JobReconciler<'a> {
                     unplaced.into_iter().for_each(|name| self.mark_dirty(name));
                 }
             }
-            ObjectKey::Node { .. } => self.mark_all(),
+            ObjectKey::Node { .. } => {
+                self.monitor.update(&self.mirror, &self.records);
+                self.mark_all();
+            }
+        }
+    }
+
+    /// Applies a change to the mirror. In a cluster, an instance counts as ready from the time that
+    /// the loop learns of it, because its node's clock may differ.
+    fn apply_in_own_time(&mut self, key: ObjectKey<'_>, kind: EventKind, kv: &KeyValue) {
+        let (ObjectKey::Status { app, id }, true) = (key, self.records.is_cluster()) else {
+            self.mirror.on_change(kind, kv);
+            return;
+        };
+        let known_ms = self.mirror.apps.get(app).and_then(|state| state.statuses.get(id)?.ready_ms);
+        self.mirror.on_change(kind, kv);
+        let status = self.mirror.apps.get_mut(app).and_then(|state| state.statuses.get_mut(id));
+        if let Some(ready_ms) = status.and_then(|status| status.ready_ms.as_mut()) {
+            *ready_ms = known_ms.unwrap_or_else(|| (self.options.now_ms)());
         }
     }
 
@@ -199,116 +231,43 @@ impl<'a> JobReconciler<'a> {
 
     /// Reconciles an app's dirty jobs in one transaction.
     async fn reconcile_app(&mut self, app: &str) -> Result<(), RoundError> {
+        self.update_presence();
         let services = self.dirty.remove(app).unwrap_or_default();
-        let Some(state) = self.mirror.apps.get(app).cloned() else { return Ok(()) };
-        if self.report_corrupt(&state) {
+        if self.report_corrupt(app) {
             return Ok(());
         }
-        let mut nodes = self.node_loads();
-        let mut batch = ActionBatch::new(self.max_ops);
+        let Some(state) = self.mirror.apps.get(app) else { return Ok(()) };
+        let now_ms = (self.options.now_ms)();
+        let mut planner = AppPlanner {
+            app,
+            state,
+            records: &self.records,
+            bindings: self.records.bindings(app),
+            nodes: self.monitor.nodes(&self.mirror, &self.records),
+            batch: ActionBatch::new(self.max_ops),
+            serial: self.mirror.revision.get(),
+            now_ms,
+        };
         for service in services {
-            let name = (app.to_owned(), service);
-            if !batch.has_capacity() {
-                self.mark_dirty(name);
+            let Some(plan) = planner.add_service(&service) else {
+                self.dirty.entry(app.to_owned()).or_default().insert(service);
                 continue;
+            };
+            let name = (app.to_owned(), service);
+            if plan.needs_capacity {
+                self.unplaced.insert(name.clone());
             }
-            self.reconcile_job(&mut batch, &state, name, &mut nodes);
+            match plan.wake_at_ms.map(|at_ms| Duration::from_millis(at_ms.saturating_sub(now_ms))) {
+                Some(wait) => self.timers.insert(name, Instant::now() + wait),
+                None => self.timers.remove(&name),
+            };
         }
+        let mut batch = planner.batch;
         let is_removing = state.record.as_ref().is_some_and(|r| r.value.state == AppState::Remove);
         if is_removing && state.jobs.is_empty() && state.instances.is_empty() {
-            batch.remove_app(app, &state);
+            batch.remove_app(app, state);
         }
         self.commit(batch).await
-    }
-
-    /// Adds the actions for one job to the batch.
-    fn reconcile_job(
-        &mut self,
-        batch: &mut ActionBatch,
-        state: &MirroredApp,
-        name: JobName,
-        nodes: &mut [NodeLoad],
-    ) {
-        let (app, service) = &name;
-        let Some(job) = state.jobs.get(service) else {
-            return self.remove_orphans(batch, state, &name);
-        };
-        batch.guard(job);
-        let now_ms = self.now_ms();
-        let plan = {
-            let instances = state.instances_of(service);
-            let needs = job.value.spec.needs.iter().filter_map(|need| {
-                let needed = state.jobs.get(&need.service)?;
-                let summary = summary(&needed.value, &state.instances_of(&need.service));
-                Some((need.service.clone(), summary))
-            });
-            let needs = needs.collect();
-            let view = JobView {
-                job: &job.value,
-                instances,
-                must_release_data: task_needs_data(state, &job.value.spec, &needs),
-                port_holders: ports::port_holders(state, &job.value),
-                ports_to_release: ports::ports_to_release(state, service),
-                needs,
-                dependents: stopping_dependents(state, service),
-                nodes,
-                serial: self.mirror.revision.get(),
-            };
-            reconcile(&view, now_ms)
-        };
-        let ReconcilePlan { actions, wake_at_ms, needs_capacity } = plan;
-        match wake_at_ms {
-            Some(at_ms) => {
-                let wait = Duration::from_millis(at_ms.saturating_sub(now_ms));
-                self.timers.insert(name.clone(), Instant::now() + wait);
-            }
-            None => drop(self.timers.remove(&name)),
-        }
-        if needs_capacity {
-            self.unplaced.insert(name.clone());
-        }
-        for action in actions {
-            if !batch.has_capacity() {
-                self.mark_dirty(name);
-                return;
-            }
-            reserve_capacity(nodes, app, service, &action);
-            self.add_action(batch, state, &name, action);
-        }
-    }
-
-    fn add_action(
-        &mut self,
-        batch: &mut ActionBatch,
-        state: &MirroredApp,
-        name: &JobName,
-        action: ReconcileAction,
-    ) {
-        let (app, service) = name;
-        tracing::debug!(app, service, ?action, "reconcile");
-        if let Err(error) = batch.push(app, service, state, action) {
-            tracing::error!(%error, "failed to encode an instance");
-        }
-    }
-
-    /// Stops and removes instances that belong to no job.
-    fn remove_orphans(&mut self, batch: &mut ActionBatch, state: &MirroredApp, name: &JobName) {
-        for orphan in state.instances_of(&name.1) {
-            let ObservedInstance { instance, .. } = orphan;
-            if !batch.has_capacity() {
-                return self.mark_dirty(name.clone());
-            }
-            let id = instance.id.clone();
-            let is_gone = orphan.is_exited() || instance.desired == Desired::Hold;
-            let action = match instance.desired {
-                _ if is_gone || !self.is_node_alive(instance.node.as_deref()) => {
-                    ReconcileAction::Remove { id }
-                }
-                Desired::Stop => continue,
-                _ => ReconcileAction::Stop { id },
-            };
-            self.add_action(batch, state, name, action);
-        }
     }
 
     /// Commits the batch, and waits until the mirror includes it.
@@ -325,99 +284,13 @@ impl<'a> JobReconciler<'a> {
 
     /// Logs each corrupt value of the app once, and returns whether there is any. Such an app is
     /// skipped, because acting on partial state could stop instances that should run.
-    fn report_corrupt(&mut self, state: &MirroredApp) -> bool {
+    fn report_corrupt(&mut self, app: &str) -> bool {
+        let Some(state) = self.mirror.apps.get(app) else { return false };
         for (key, error) in &state.corrupt {
             if self.logged_corrupt_keys.insert(key.clone()) {
                 tracing::error!(%error, "skipping an app with an unreadable value; delete or repair the value");
             }
         }
         !state.corrupt.is_empty()
-    }
-
-    /// Returns the nodes with their load. A node that disappeared recently is listed as ineligible,
-    /// because its instances may still be running and it may return.
-    fn node_loads(&mut self) -> Vec<NodeLoad> {
-        let now = Instant::now();
-        let listed = self.mirror.nodes.values().cloned().map(|node| (node.name.clone(), node));
-        let mut loads: BTreeMap<_, _> = listed.map(|(name, n)| (name, NodeLoad::new(n))).collect();
-        let (mut absent_since, mut lost_at) = (BTreeMap::new(), None::<Instant>);
-        for state in self.mirror.apps.values() {
-            for instance in state.instances.values().map(|instance| &instance.value) {
-                let Some(name) = &instance.node else { continue };
-                if !loads.contains_key(name) {
-                    let since = self.absent_since.get(name).copied().unwrap_or(now);
-                    absent_since.insert(name.clone(), since);
-                    let at = since + self.options.lost_after;
-                    if now < at {
-                        lost_at = Some(lost_at.unwrap_or(at).min(at));
-                        let attributes = BTreeMap::new();
-                        let name = name.clone();
-                        let node = Node { name, eligible: false, capacity: 0, attributes };
-                        loads.insert(node.name.clone(), NodeLoad::new(node));
-                    }
-                }
-                let status = state.statuses.get(&instance.id);
-                if !(ObservedInstance { instance, status }.is_exited())
-                    && let Some(load) = loads.get_mut(name)
-                {
-                    load.add(&instance.app, &instance.service);
-                }
-            }
-        }
-        (self.absent_since, self.next_node_lost_at) = (absent_since, lost_at);
-        loads.into_values().collect()
-    }
-
-    fn is_node_alive(&self, node: Option<&str>) -> bool {
-        let lost = |name| {
-            let since = self.absent_since.get(name).copied();
-            since.is_some_and(|since| since + self.options.lost_after <= Instant::now())
-        };
-        node.is_some_and(|name| self.mirror.nodes.contains_key(name) || !lost(name))
-    }
-
-    fn now_ms(&self) -> u64 {
-        (self.options.now_ms)()
-    }
-}
-
-/// Returns the services that must exit before `service` may stop.
-fn stopping_dependents(state: &MirroredApp, service: &str) -> Vec<String> {
-    let dependents = state.dependents(service).into_iter();
-    let waits_for = dependents.filter(|name| {
-        let stops = state.jobs.get(*name).is_some_and(|job| job.value.state != JobState::Run);
-        stops && !state.instances_of(name).is_empty()
-    });
-    waits_for.map(str::to_owned).collect()
-}
-
-/// Whether a task that `spec` needs waits for a directory or volume that the instances of `spec` own.
-fn task_needs_data(
-    state: &MirroredApp,
-    spec: &Service,
-    needs: &BTreeMap<String, JobSummary>,
-) -> bool {
-    needs.iter().any(|(name, summary)| {
-        let task = state.jobs.get(name).map(|job| &job.value.spec);
-        summary.kind == Kind::Task
-            && summary.state == ServiceState::Starting
-            && task.is_some_and(|task| {
-                task.directories().any(|task_dir| spec.directories().any(|dir| dir == task_dir))
-                    || task
-                        .exclusive_volumes()
-                        .any(|volume| spec.exclusive_volumes().any(|own| own == volume))
-            })
-    })
-}
-
-/// Reserves the node capacity that an action will use.
-fn reserve_capacity(nodes: &mut [NodeLoad], app: &str, service: &str, action: &ReconcileAction) {
-    let node = match action {
-        ReconcileAction::Create(instance) => instance.node.as_ref(),
-        ReconcileAction::Run { node, .. } => Some(node),
-        _ => None,
-    };
-    if let Some(load) = nodes.iter_mut().find(|load| Some(&load.node.name) == node) {
-        load.add(app, service);
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use synod_controller::RecordDecodeError;
 use synod_placement::{
     Bindings, CallerEnvRef, DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus,
-    Job, JobState, Node, Phase,
+    Job, JobState, Node, Phase, Reservation,
 };
 use synod_spec::Service;
 
@@ -135,7 +135,11 @@ fields!(Instance {
     created_ms: u64,
     #[serde(rename = "previous")]
     previous_exit: Option<Exit>,
+} optional {
+    reservation: Option<Reservation>,
 });
+
+fields!(Reservation {} optional { cpu_millis: u64, memory: u64, ports: Vec<u16> });
 
 fn is_zero(nonce: &u64) -> bool {
     *nonce == 0
@@ -176,6 +180,7 @@ fields!(InstanceStatus {
     exit: Option<Exit>,
 } optional {
     has_private_ports: bool,
+    address: Option<IpAddr>,
     unenforced_limits: Vec<String>,
 });
 

@@ -56,6 +56,7 @@ impl Jobs {
         apply: &ApplyParams,
         values: &BTreeMap<String, JobValues>,
     ) -> Result<PreparedApply, ApplyError> {
+        self.check_node_formats(&apply.app).await?;
         let snapshot = self.read_for_apply(apply).await?;
         let AppDiff { plan, record, jobs, instances } =
             AppDiff::new(apply, values, &snapshot, self.caller.as_deref(), self.node.as_deref())?;

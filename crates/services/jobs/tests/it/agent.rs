@@ -52,6 +52,29 @@ impl FakeAgent {
     }
 }
 
+/// Returns the status of an instance that has started and is not ready yet.
+pub(crate) fn running_status(id: &str, started_ms: u64) -> InstanceStatus {
+    InstanceStatus {
+        id: id.to_owned(),
+        phase: Phase::Running,
+        ready: false,
+        files_unchanged: false,
+        has_private_ports: false,
+        address: None,
+        unenforced_limits: Vec::new(),
+        standby_address: None,
+        reason: None,
+        pid: Some(1),
+        ports: BTreeMap::new(),
+        started_ms: Some(started_ms),
+        ready_ms: None,
+        exit: None,
+        bindings: Bindings::default(),
+        reload_error: None,
+        failed_bindings: Bindings::default(),
+    }
+}
+
 struct FakeAgentWorker {
     writer: StatusWriter,
     log: ActionLog,
@@ -111,24 +134,8 @@ impl FakeAgentWorker {
         });
         let fixed = assignment.job.spec.ports.iter();
         let fixed = fixed.filter_map(|port| Some((port.name.clone(), port.number?)));
-        let status = InstanceStatus {
-            id: assignment.instance.id.clone(),
-            phase,
-            ready,
-            files_unchanged: false,
-            has_private_ports: false,
-            unenforced_limits: Vec::new(),
-            standby_address: None,
-            reason: None,
-            pid: Some(1),
-            ports: fixed.collect(),
-            started_ms: Some(self.at_ms),
-            ready_ms: None,
-            exit,
-            bindings: Bindings::default(),
-            reload_error: None,
-            failed_bindings: Bindings::default(),
-        };
+        let running = running_status(&assignment.instance.id, self.at_ms);
+        let status = InstanceStatus { phase, ready, ports: fixed.collect(), exit, ..running };
         let update = StatusUpdate { app: assignment.instance.app.clone(), status };
         self.writer.write(&[update]).await.unwrap();
     }

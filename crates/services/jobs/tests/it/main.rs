@@ -13,3 +13,4 @@ mod races;
 mod rebuilding;
 mod released;
 mod running;
+mod simulation;

@@ -315,6 +315,7 @@ async fn apply_does_not_retry_standby_instance() {
         restarts: 1,
         not_before_ms: 0,
         created_ms: 0,
+        reservation: None,
         previous_exit: None,
     };
     for on_standby in [false, true] {
