@@ -77,6 +77,7 @@ pub(crate) struct AppWatcher {
     terminal: Terminal,
     /// If set, the directory used to verify that ready instances are still running.
     data_dir: Option<DataDir>,
+    pub(crate) is_cluster: bool,
 }
 
 impl AppWatcher {
@@ -99,6 +100,7 @@ impl AppWatcher {
             printed_tails: BTreeMap::new(),
             terminal,
             data_dir: None,
+            is_cluster: false,
         })
     }
 
@@ -341,7 +343,8 @@ impl AppWatcher {
                         if !self.display.redraws() {
                             self.display.finish(&status);
                         }
-                        self.display.info(&format!("{} is ready; Ctrl-C stops it", self.app));
+                        let effect = if self.is_cluster { "leaves it running" } else { "stops it" };
+                        self.display.info(&format!("{} is ready; Ctrl-C {effect}", self.app));
                         self.print_warnings(&status).await?;
                     }
                 }

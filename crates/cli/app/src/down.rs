@@ -76,6 +76,12 @@ async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
     if args.when_abandoned && !watchdog::wait_until_abandoned()? {
         return Ok(Exit::Success);
     }
+    if session.is_cluster()? {
+        // The fallbacks below see only the instances on this machine.
+        let client = launch::ensure(&session.data_dir, &session.terminal).await?;
+        stop_selected(session, &client, args, &mut Interrupts::new()?).await?;
+        return Ok(Exit::Success);
+    }
     let dir = session.data_dir.path();
     if !StoreChoice::may_have_state(&session.data_dir)? {
         if !offline::apps(dir)?.is_empty() {
@@ -258,6 +264,10 @@ async fn wait_or_kill(
                 gone?;
                 break;
             }
+        }
+        if session.is_cluster()? {
+            let message = format!("{app} is still stopping; `synod ps` shows its progress");
+            return Err(Failure::new(FailureKind::Interrupted, message).into());
         }
         if !std::mem::replace(&mut should_kill, true) {
             watcher.info("the app is still stopping; Ctrl-C again kills it");

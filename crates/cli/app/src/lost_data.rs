@@ -21,7 +21,7 @@ use crate::needs::transitive_needs;
 /// Returns the services whose data is gone. Call this before applying the app, which may recreate
 /// the directories.
 pub(crate) fn services_with_lost_data(app: &App) -> BTreeSet<String> {
-    let services = app.services.values();
+    let services = app.services.values().filter(|service| !service.is_relocated());
     let lost =
         services.filter(|service| service.directories().any(|dir| is_lost(service.kind, &dir)));
     lost.map(|service| service.name.clone()).collect()

@@ -123,7 +123,10 @@ pub(crate) async fn transition(
             }
             _ => None,
         };
-        if let Some(app) = &applied {
+        // In a cluster, the data may be on another machine.
+        if let Some(app) = &applied
+            && !session.is_cluster()?
+        {
             for (task, owner) in lost_data::rerun_tasks(&client, app, async || Ok(())).await? {
                 let name = &app.name;
                 let message = format!("{name}/{task} runs again: the data of {owner} is gone");
@@ -173,6 +176,9 @@ pub(crate) async fn transition(
 /// Returns the digests of the current builds and sources. The restart records them, so that the
 /// next `synod up` does not replace the instances again.
 pub(crate) fn current_digests(session: &CliSession, app: &App) -> Option<RestartBody> {
+    if session.data_dir.is_remote() && !app.is_relocated() {
+        return None;
+    }
     let builds = builds::digests(app).ok()?;
     Some(RestartBody { builds, sources: sources::find(app, &session.data_dir).sources })
 }

@@ -189,6 +189,9 @@ impl LocalManifest {
     }
 
     pub(crate) fn is_same_file(&self, path: &Path) -> bool {
+        if self.app.as_deref().is_some_and(|app| path == App::relocated_path(app)) {
+            return true;
+        }
         let (own_path, other) = (fs::canonicalize(&self.file), fs::canonicalize(path));
         own_path
             .is_ok_and(|own_path| own_path == path || other.is_ok_and(|other| own_path == other))

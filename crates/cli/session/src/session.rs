@@ -3,7 +3,10 @@
 use std::future::Future;
 
 use anyhow::{Context, Result};
+use synod_correlate::printable;
 use synod_datadir::DataDir;
+use synod_logs::LogReader;
+use synod_peers::NodeSettings;
 use synod_term::{Exit, Terminal};
 
 use crate::store_outage;
@@ -16,11 +19,28 @@ pub struct CliSession {
 }
 
 impl CliSession {
+    /// Returns whether the command addresses a cluster, through a context or on one of its nodes.
+    pub fn is_cluster(&self) -> Result<bool> {
+        Ok(self.data_dir.is_remote() || NodeSettings::load(self.data_dir.path())?.is_some())
+    }
+
     /// Returns the login name to record as the author of a change.
     #[must_use]
     pub fn author(&self) -> Option<String> {
         let mut names = ["USER", "LOGNAME"].into_iter().flat_map(std::env::var);
         names.find(|name| !name.is_empty()).or_else(local_user_name)
+    }
+
+    /// Returns a reader of printed logs. In a cluster, it warns about nodes that do not respond.
+    #[must_use]
+    pub fn log_reader(&self) -> LogReader {
+        let session = self.clone();
+        self.data_dir.log_reader(move |message| session.warn_missing_node(message))
+    }
+
+    pub fn warn_missing_node(&self, message: &str) {
+        let message = printable(message, false);
+        self.terminal.error(&format!("warning: the output is incomplete, because {message}"));
     }
 
     /// Runs `request`, and retries it if the daemon exits or restarts meanwhile. `request` must be

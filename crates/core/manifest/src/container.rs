@@ -34,7 +34,7 @@ const CONTAINER_KEYS: [&str; 12] = [
     "ulimits",
     "volumes",
 ];
-const IMAGE_KEYS: [&str; 3] = ["entrypoint", "platform", "workdir"];
+const IMAGE_KEYS: [&str; 4] = ["entrypoint", "platform", "pull", "workdir"];
 
 /// The names in capabilities(7), and `ALL`.
 const CAPABILITIES: &str = "ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF \

@@ -73,7 +73,7 @@ impl Service {
         })
     }
 
-    /// Returns the secrets that `env` and `files` name.
+    /// Returns the secrets that `env`, `files` and `pull` name.
     #[must_use]
     pub fn secret_names(&self) -> BTreeSet<&str> {
         let in_variables = self.segments().filter_map(|segment| match segment {
@@ -84,7 +84,13 @@ impl Service {
             FileSource::Config(_) => None,
             FileSource::Secret { name, .. } => Some(name.as_str()),
         });
-        in_variables.chain(in_files).collect()
+        in_variables.chain(in_files).chain(self.registry_login()).collect()
+    }
+
+    /// Returns the secret that `pull.login` names.
+    #[must_use]
+    pub fn registry_login(&self) -> Option<&str> {
+        self.image()?.node_pull.as_ref()?.login.as_deref()
     }
 
     /// Returns the segments of all templates in `entrypoint`, `run` and `env`.

@@ -48,8 +48,16 @@ pub struct Image {
     pub inherits_health: bool,
     /// Whether the image's stop signal applies, because the manifest sets none.
     pub inherits_stop_signal: bool,
+    /// Set if a cluster's nodes pull the image from its registry, and `synod up` does not upload it.
+    pub node_pull: Option<NodePull>,
     /// The digest of the image's manifest. `synod up` sets it, and an apply requires it.
     pub digest: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodePull {
+    /// The secret that holds `USER:PASSWORD` for the registry.
+    pub login: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

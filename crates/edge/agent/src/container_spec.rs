@@ -7,7 +7,7 @@ use synod_container::{
     ContainerMount, ContainerNetwork, ContainerRoot, ContainerSpec, MountKind, find_runtime,
 };
 use synod_netns::NetworkSpec;
-use synod_spec::{App, Container, Mount, MountSource, NetworkMode, Service};
+use synod_spec::{App, Container, Mount, MountSource, NetworkMode, Service, path_on_node};
 
 use crate::assignment_record::AssignmentRecord;
 use crate::container::{DATA_PATH, hostname};
@@ -68,6 +68,7 @@ impl ContainerSpecBuilder<'_> {
     fn hidden_directories(&self) -> Vec<PathBuf> {
         let own_data = self.own_data();
         let data = self.app.services.values().flat_map(Service::directories);
+        let data = data.map(|dir| path_on_node(&dir, self.data_dir));
         let others: Vec<PathBuf> = data.filter(|dir| Some(dir) != own_data.as_ref()).collect();
         // A directory that its service creates later could not be hidden any more.
         others.iter().for_each(|dir| drop(create_private_dir(dir)));

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use synod_images::{ImageError, ImageStore, StoredImage};
 use synod_oci::Digest;
+use synod_placement::Job;
 use synod_spec::Service;
+use synod_store::BoxFuture;
 use synod_sys::user::UserCredentials;
 
 use crate::run_as::{ServiceUser, host_user};
@@ -14,6 +16,15 @@ use crate::start_check::InstanceStartError;
 /// A link in the data directory of a test or rehearsal to the real image store. Only the agent
 /// follows it, so that pruning in that directory cannot remove the real app's images.
 pub const SHARED_IMAGES_LINK: &str = "shared-images";
+
+/// Adds the images and artifacts of relocated services to the node's image store.
+pub trait ProgramSource: Send + Sync {
+    /// Protects the job's image or artifact from pruning, and returns whether it is present.
+    fn reserve(&self, job: &Job) -> bool;
+
+    /// Errors become status reasons, and the agent retries.
+    fn fetch<'a>(&'a self, job: &'a Job) -> BoxFuture<'a, std::io::Result<()>>;
+}
 
 pub(crate) struct ResolvedService {
     /// The service, with its entry point at the start of `run`, and its artifact as `dir`.

@@ -23,7 +23,8 @@ pub(crate) fn host_user(service: &Service) -> Option<&str> {
 /// # Errors
 /// Fails with the problem and remedy for the first service that it cannot start.
 pub async fn check_users(app: &App) -> Result<(), String> {
-    for service in app.services.values() {
+    // The node that starts a relocated service checks its user.
+    for service in app.services.values().filter(|service| !service.is_relocated()) {
         let Some(name) = host_user(service) else { continue };
         ServiceUser::find(name)
             .await

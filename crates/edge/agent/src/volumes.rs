@@ -77,7 +77,7 @@ impl AppVolumes {
         exclusive.map(|mount| self.directory(&service.name, slot, mount)).collect()
     }
 
-    fn directory(&self, service: &str, slot: u32, mount: &Mount) -> PathBuf {
+    pub(crate) fn directory(&self, service: &str, slot: u32, mount: &Mount) -> PathBuf {
         if let MountSource::Volume { name, .. } = &mount.source {
             return self.path.join(name);
         }

@@ -33,7 +33,7 @@ impl ImageWriter {
     }
 }
 
-fn pack(directory: &Path, output: &mut dyn Write) -> io::Result<(Digest, u64)> {
+pub(crate) fn pack(directory: &Path, output: &mut dyn Write) -> io::Result<(Digest, u64)> {
     let mut archive = Builder::new(HashingWriter::new(output));
     append_directory(&mut archive, directory, Path::new(""))?;
     Ok(archive.into_inner()?.finish())

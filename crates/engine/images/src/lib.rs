@@ -12,11 +12,13 @@
 //! lock, which pruning takes exclusively. All functions block.
 
 mod artifact;
+mod blob;
 mod download;
 mod error;
 mod helper;
 mod load;
 mod prune;
+mod repack;
 mod store;
 mod stream;
 #[cfg(test)]
@@ -24,9 +26,10 @@ mod tests;
 mod unpack;
 mod writer;
 
+pub use blob::Blob;
 pub use download::Download;
 pub use error::ImageError;
-pub use helper::{HELPER_COMMAND, helper_main, remove_tree};
+pub use helper::{HELPER_COMMAND, helper_main, pack_data, remove_tree, unpack_data};
 pub use load::LoadedImage;
 pub use prune::{ImagePruner, PruneReport, TaggedImages};
 pub use store::{ImageStore, StoredImage};

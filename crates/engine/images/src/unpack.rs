@@ -37,6 +37,8 @@ pub(crate) enum ArchiveKind {
     Plain,
     /// An image layer, with owners, extended attributes and whiteouts.
     Layer,
+    /// The data of a service, of any size. Only root keeps the owners.
+    Data,
 }
 
 /// Unpacks `input` into an existing directory, and reads it to its end.
@@ -56,7 +58,7 @@ pub(crate) fn unpack(
         let mut entry = entry?;
         let size = entry.size().saturating_add(ENTRY_BYTES);
         total = total.saturating_add(size);
-        if total > BYTES_MAX || index == ENTRIES_MAX {
+        if kind != ArchiveKind::Data && (total > BYTES_MAX || index == ENTRIES_MAX) {
             return Err(io::Error::other("the archive exceeds 32 GiB or two million entries"));
         }
         if entry.header().entry_type().is_pax_global_extensions() {
@@ -74,7 +76,11 @@ pub(crate) fn unpack(
             futimens(directory, times)?;
         }
     }
-    io::copy(&mut input, &mut io::sink()).map(drop)
+    // The tar reader consumes only the first of the two blocks that end an archive.
+    if io::copy(&mut input, &mut io::sink())? < BLOCK_BYTES && kind == ArchiveKind::Data {
+        return Err(io::Error::other("the archive is truncated"));
+    }
+    Ok(())
 }
 
 /// Fails if `size` more bytes would nearly fill the disk.
@@ -155,7 +161,10 @@ impl Tree {
         let header = entry.header();
         let mut mode = header.mode()?;
         match self.kind {
-            ArchiveKind::Layer => set_owner(&parent, name, header)?,
+            ArchiveKind::Data if !rustix::process::geteuid().is_root() => {
+                mode |= if kind.is_dir() { 0o700 } else { 0 };
+            }
+            ArchiveKind::Data | ArchiveKind::Layer => set_owner(&parent, name, header)?,
             ArchiveKind::Plain => mode = mode & 0o755 | if kind.is_dir() { 0o700 } else { 0o400 },
         }
         if !kind.is_symlink() {
@@ -166,8 +175,8 @@ impl Tree {
         match (self.kind, file) {
             // Servers derive `ETag` from a file's time, which must differ between two artifacts.
             (ArchiveKind::Plain, _) => return Ok(()),
-            (ArchiveKind::Layer, Some(file)) => set_attributes(&file, entry)?,
-            (ArchiveKind::Layer, None) => {}
+            (_, Some(file)) => set_attributes(&file, entry)?,
+            (_, None) => {}
         }
         if kind.is_dir() {
             self.directories.push((path.to_owned(), times));

@@ -141,7 +141,7 @@ impl ImageWriter {
         sync_directory(path.parent().unwrap_or(path))
     }
 
-    fn temp_path(&self) -> io::Result<TempPath> {
+    pub(crate) fn temp_path(&self) -> io::Result<TempPath> {
         Ok(TempPath(self.path("tmp", &synod_sys::random::hex(8)?)))
     }
 }

@@ -16,8 +16,8 @@ use synod_rest::{
 use synod_spec::App;
 
 use crate::api::AdminApi;
-use crate::app_body;
 use crate::pending::change_notes;
+use crate::{app_body, existing_data};
 
 type AcceptedResponse = (StatusCode, Json<AffectedServices>);
 
@@ -49,10 +49,11 @@ pub(crate) async fn plan(
 /// Returns the changes that [`deploy`] would make.
 pub(crate) async fn plan_deploy(
     api: &AdminApi,
-    request: DeployRequest,
+    mut request: DeployRequest,
     jobs: &Jobs,
 ) -> Result<ApplyPlan, Problem> {
     check_support(api, &request.params.app).await?;
+    existing_data::keep_paths(api, &mut request.params).await?;
     let mut plan = api.deployer().plan(jobs, &request).await?;
     plan.notes.extend(notes(api, &request.params.app).await);
     Ok(plan)
@@ -74,9 +75,12 @@ pub(crate) async fn apply(
 /// Applies a validated request, and activates the app's subscriptions and saga triggers.
 pub(crate) async fn deploy(
     api: &AdminApi,
-    request: DeployRequest,
+    mut request: DeployRequest,
     jobs: &Jobs,
 ) -> Result<ApplyPlan, Problem> {
+    if let Some(previous) = existing_data::keep_paths(api, &mut request.params).await? {
+        existing_data::bind(api, &previous).await?;
+    }
     let apply = &request.params;
     check_support(api, &apply.app).await?;
     let is_exiting = api.is_exiting().read().await;

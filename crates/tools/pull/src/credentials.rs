@@ -16,6 +16,7 @@ use crate::settings::{docker_directory, variable};
 /// The name under which Docker saves the credentials of Docker Hub.
 const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 
+#[derive(Clone)]
 pub(crate) enum Credentials {
     /// `user:password` in Base64.
     Basic(String),

@@ -12,4 +12,4 @@ mod settings;
 mod transport;
 
 pub use blocking::run_blocking;
-pub use pull::{PullRequest, pull_all};
+pub use pull::{PullRequest, pull_all, pull_digest};

@@ -1,5 +1,7 @@
 //! Downloads and unpacks images. Each layer is unpacked as soon as it has arrived, in any order.
 
+mod background;
+
 use std::cmp::Reverse;
 use std::io::Write;
 
@@ -12,12 +14,15 @@ use synod_oci::{Descriptor, Digest, ImageConfig, ImageReference, Platform};
 use synod_operation::{Failure, FailureKind, Reporter};
 use tokio::sync::Semaphore;
 
+use crate::credentials::Credentials;
 use crate::progress::PullProgress;
 use crate::repository::{RepositoryClient, registry_url};
 use crate::retry::backoff;
 use crate::run_blocking;
 use crate::settings::{authority, mirrors};
 use crate::transport::STALL_TIMEOUT;
+
+pub use background::pull_digest;
 
 const PARALLEL_DOWNLOADS: usize = 6;
 
@@ -58,13 +63,7 @@ pub async fn pull_all(
     requests: &[PullRequest],
     reporter: &dyn Reporter,
 ) -> Result<Vec<Digest>> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let puller = ImagePuller {
-        store,
-        progress: PullProgress::new(reporter),
-        download_slots: Semaphore::new(PARALLEL_DOWNLOADS),
-        unpack_slots: Semaphore::new(cores + 1),
-    };
+    let puller = ImagePuller::new(store, reporter);
     let pull = async |request: &PullRequest| {
         let tag = request.tag();
         puller.progress.message(&format!("pulling {tag}"));
@@ -84,13 +83,26 @@ struct ImagePuller<'a> {
     progress: PullProgress<'a>,
     download_slots: Semaphore,
     unpack_slots: Semaphore,
+    /// The credentials for the registry itself. Mirrors do not get them.
+    login: Option<Credentials>,
 }
 
-impl ImagePuller<'_> {
+impl<'a> ImagePuller<'a> {
+    fn new(store: &'a ImageWriter, reporter: &'a dyn Reporter) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            store,
+            progress: PullProgress::new(reporter),
+            download_slots: Semaphore::new(PARALLEL_DOWNLOADS),
+            unpack_slots: Semaphore::new(cores + 1),
+            login: None,
+        }
+    }
+
     async fn pull(&self, request: &PullRequest) -> Result<Digest> {
         let registry = request.reference.registry();
         for mirror in mirrors(registry)? {
-            match self.pull_from(mirror.clone(), request).await {
+            match self.pull_from(mirror.clone(), None, request).await {
                 Err(error) if !is_local_error(&error) => {
                     let mirror = authority(&mirror);
                     self.progress
@@ -99,12 +111,18 @@ impl ImagePuller<'_> {
                 result => return result,
             }
         }
-        self.pull_from(registry_url(registry).await?, request).await
+        self.pull_from(registry_url(registry).await?, self.login.clone(), request).await
     }
 
-    async fn pull_from(&self, url: Uri, request: &PullRequest) -> Result<Digest> {
+    async fn pull_from(
+        &self,
+        url: Uri,
+        login: Option<Credentials>,
+        request: &PullRequest,
+    ) -> Result<Digest> {
         let PullRequest { reference, platform } = request;
-        let client = RepositoryClient::new(url, reference.repository(), &self.progress);
+        let client =
+            RepositoryClient::new(url, reference.repository(), &self.progress).with_login(login);
         let (manifest, manifest_bytes) = client.manifest(reference.version(), platform).await?;
         if let Ok(image) = self.store.image(&Digest::of(&manifest_bytes)) {
             return Ok(image.digest);

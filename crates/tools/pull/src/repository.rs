@@ -46,6 +46,11 @@ impl<'a> RepositoryClient<'a> {
         Self { url, name, progress, credentials: OnceCell::new(), authorization: Mutex::default() }
     }
 
+    /// Uses `login`, if given, in place of the saved credentials.
+    pub(crate) fn with_login(self, login: Option<Credentials>) -> Self {
+        Self { credentials: OnceCell::new_with(login.map(Some)), ..self }
+    }
+
     /// Returns the manifest for `platform` that a tag or digest names, and its bytes.
     pub(crate) async fn manifest(
         &self,

@@ -28,6 +28,11 @@ fn manifest_is_valid_in_every_profile() {
 }
 
 #[test]
+fn cluster_profile_is_portable() {
+    assert!(app(Some("cluster")).services.values().all(synod_spec::Service::is_portable));
+}
+
+#[test]
 fn routes_tenth_of_requests_to_next_version() {
     let web = &app(None).routes["web"];
     let shares: Vec<_> = web.to.iter().map(|to| (to.service.as_str(), to.weight)).collect();

@@ -11,6 +11,11 @@ use super::{DownArgs, execute, requested_app};
 /// Stops the selected apps, if they run, and deletes their volumes.
 pub(super) async fn stop_and_remove(session: &CliSession, args: &DownArgs) -> Result<Exit> {
     let usage = |message| Err(Failure::new(FailureKind::Usage, message).into());
+    if session.is_cluster()? {
+        return usage(
+            "--volumes does not work in a cluster; run `synod down`, then `synod data release`",
+        );
+    }
     if args.wait.deadline().is_none() {
         return usage("--volumes must wait until the app has stopped; nothing was changed");
     }

@@ -21,7 +21,7 @@ pub(super) async fn move_gateway(session: &CliSession, app: &App) -> Result<()> 
     let overlapping = addresses(app)
         .filter(|it| it.ip() == Ipv4Addr::LOCALHOST || it.ip() == Ipv4Addr::UNSPECIFIED);
     let ports: Vec<_> = overlapping.map(SocketAddr::port).collect();
-    if ports.is_empty() {
+    if ports.is_empty() || session.data_dir.is_remote() {
         return Ok(());
     }
     launch::move_gateway(&session.data_dir, &ports, &session.terminal).await

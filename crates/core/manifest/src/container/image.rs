@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use synod_spec::{
-    Dockerfile, DockerfileBuild, Image, ImageSource, Kind, Template, TemplateSegment, resolve_path,
+    Dockerfile, DockerfileBuild, Image, ImageSource, Kind, NodePull, Template, TemplateSegment,
+    resolve_path,
 };
 use synod_toml::TomlNode;
 
@@ -16,6 +17,7 @@ use crate::section::{ManifestSection, SectionKeys};
 
 const DOCKERFILE_KEYS: SectionKeys =
     SectionKeys::new(&["args", "context", "dockerfile", "inline", "tag", "target"]);
+const PULL_KEYS: SectionKeys = SectionKeys::new(&["by", "login"]);
 
 pub(super) fn read_image(
     scope: ServiceScope<'_>,
@@ -34,6 +36,7 @@ pub(super) fn read_image(
     };
     let nested = |table, key| section.get(table).and_then(|node| node.get(key));
     Some(Image {
+        node_pull: section.get("pull").and_then(|node| read_pull(scope, node, &source)),
         source,
         platform: section.parsed("platform", parse_platform),
         inherits_health: scope.service.kind == Kind::Service
@@ -41,6 +44,22 @@ pub(super) fn read_image(
         inherits_stop_signal: nested("stop", "signal").is_none(),
         digest: None,
     })
+}
+
+/// Returns `None` for `by = "up"`, which is the default.
+fn read_pull(scope: ServiceScope<'_>, node: &TomlNode, source: &ImageSource) -> Option<NodePull> {
+    let reader = scope.reader;
+    let section = ManifestSection::open(reader, node, &PULL_KEYS)?;
+    let by = section.require("by", "write pull.by = \"node\"")?;
+    reader.choice(by, &[("node", true), ("up", false)])?.then_some(())?;
+    if !matches!(source, ImageSource::Reference(_)) {
+        reader.report_help(by, "needs an image in a registry", "remove pull to upload the image");
+    }
+    let login = section.parsed("login", |text| match scope.resolve(text) {
+        Ok(TemplateSegment::Secret { name, previous: false }) => Ok(name),
+        _ => Err("must name a declared secret, such as \"secret.registry\"".to_owned()),
+    });
+    Some(NodePull { login })
 }
 
 fn parse_source(text: &str, base: &Path) -> Result<ImageSource, String> {

@@ -72,6 +72,10 @@ fn write_image(out: &mut String, image: &Image, base: &Path) -> fmt::Result {
         ImageSource::Dockerfile(build) => write_build(out, build, base)?,
         _ => writeln!(out, "image = {}", quote_literal(&source.to_string()))?,
     }
+    if let Some(pull) = &image.node_pull {
+        let login = pull.login.as_ref().map(|name| quote_literal(&format!("secret.{name}")));
+        write_keys(out, &[("pull.by", Some(quote_literal("node"))), ("pull.login", login)])?;
+    }
     write_keys(out, &[("platform", image.platform.as_deref().map(quote_literal))])
 }
 

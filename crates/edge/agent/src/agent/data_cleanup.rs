@@ -1,24 +1,39 @@
-//! Deletes the directories that rebuilds have left behind.
+//! Records the current data directories, and deletes those that rebuilds have left behind.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use synod_jobs::Assignment;
+use synod_spec::path_on_node;
 use synod_sys::directory_lock::DirectoryLock;
 use synod_task::TaskKind;
 
 use super::Agent;
+use crate::slot_paths::SlotPaths;
 
 impl Agent {
+    /// Records the slot's directories for `synod data`, which exists only in a cluster.
+    pub(super) fn record_slot_paths(&self, Assignment { instance, job, .. }: &Assignment) {
+        if self.context.programs.is_none() {
+            return;
+        }
+        let (app, service) = (&job.app, &job.spec.name);
+        let paths = SlotPaths::of(app, &job.spec, instance.slot, job.directories.current);
+        if let Err(error) = paths.save(&self.context.data_dir, app, service, instance.slot) {
+            tracing::warn!(app, service, %error, "failed to record the paths of a slot's data");
+        }
+    }
+
     /// Deletes a service's unneeded data directories. Locked ones are retried when an instance of
     /// the service exits.
     pub(super) fn delete_unneeded_data(&self, app: &str, service: &str) {
         let assignments = self.assignments.iter().filter(|((assigned_app, _), assignment)| {
             assigned_app == app && assignment.job.spec.name == service
         });
-        let paths: Vec<PathBuf> =
-            assignments.flat_map(|(_, assignment)| unneeded_paths(assignment)).collect();
+        let paths: Vec<PathBuf> = assignments
+            .flat_map(|(_, assignment)| unneeded_paths(assignment, &self.context.data_dir))
+            .collect();
         if paths.is_empty() {
             return;
         }
@@ -30,11 +45,11 @@ impl Agent {
     }
 }
 
-fn unneeded_paths(assignment: &Assignment) -> Vec<PathBuf> {
+fn unneeded_paths(assignment: &Assignment, data_dir: &Path) -> Vec<PathBuf> {
     let Assignment { instance, job, .. } = assignment;
     let numbers = job.directories.unneeded.iter();
     let paths = numbers.filter_map(|number| job.spec.numbered_data_dir(instance.slot, *number));
-    paths.filter(|path| path.exists()).collect()
+    paths.map(|path| path_on_node(&path, data_dir)).filter(|path| path.exists()).collect()
 }
 
 fn delete(path: &Path) {

@@ -3,6 +3,8 @@
 mod adopt;
 mod data;
 mod launch;
+mod program;
+mod restart;
 mod values;
 
 use std::collections::BTreeMap;
@@ -103,6 +105,7 @@ pub(crate) struct InstanceTask {
     /// Whether the instance has ever been ready, on standby or not.
     was_ready: watch::Sender<bool>,
     reload_status: watch::Sender<ReloadStatus>,
+    restart: restart::RestartInputs,
 }
 
 /// The reason `monitor` returned.
@@ -135,6 +138,7 @@ impl InstanceTask {
             ready: false,
             files_unchanged: false,
             has_private_ports: false,
+            address: None,
             unenforced_limits: Vec::new(),
             standby_address: None,
             reason: None,
@@ -163,6 +167,7 @@ impl InstanceTask {
             wanted_bindings,
             was_ready: watch::Sender::default(),
             reload_status: watch::Sender::default(),
+            restart: restart::RestartInputs::default(),
         }
     }
 
@@ -194,7 +199,7 @@ impl InstanceTask {
                     self.status.files_unchanged = files_unchanged(&assignment).await;
                 }
                 let entry = RegistryEntry::new(self.context.clone(), &record, false);
-                self.run(link, status, &record, entry, PreviousHealth::default()).await;
+                self.supervise((link, status, record), entry, PreviousHealth::default()).await;
             }
             Err(exit) => self.finish(exit),
         }
@@ -206,9 +211,9 @@ impl InstanceTask {
         mut link: ShimLink,
         status: ShimStatus,
         record: &AssignmentRecord,
-        mut entry: RegistryEntry,
+        entry: &mut RegistryEntry,
         previous: PreviousHealth,
-    ) {
+    ) -> ExitRecord {
         let target = ProbeTarget {
             app: self.app.clone(),
             service: record.service.name.clone(),
@@ -233,8 +238,9 @@ impl InstanceTask {
             previous,
             &self.context.probes,
         );
+        let prefetch = self.prefetch_values();
         let mut probing: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async {
-            tokio::join!(prober.run(), reloader.run());
+            tokio::join!(prober.run(), reloader.run(), prefetch);
         });
         self.status.ports.clone_from(&record.ports);
         self.status.has_private_ports = service.has_private_network();
@@ -252,7 +258,7 @@ impl InstanceTask {
             }
             self.on_health(&health.borrow_and_update());
             let outcome = {
-                let monitoring = self.monitor(&mut link, &mut entry, &mut health);
+                let monitoring = self.monitor(&mut link, entry, &mut health);
                 tokio::select! {
                     outcome = monitoring => outcome,
                     () = probing.as_mut() => unreachable!("probing never ends"),
@@ -281,7 +287,7 @@ impl InstanceTask {
                     self.stop(&mut link, StopReason::Requested).await;
                     stopping = true;
                 }
-                MonitorOutcome::Disconnected => match self.adopt(&mut entry).await {
+                MonitorOutcome::Disconnected => match self.adopt(entry).await {
                     Adoption::Running(new_link, status) => {
                         link = *new_link;
                         (exited, stopping) = (status.exit, status.stopping);
@@ -301,9 +307,7 @@ impl InstanceTask {
             }
         };
         link.acknowledge_exit().await;
-        entry.deregister().await;
-        self.ports = None;
-        self.finish(self.classify_exit(record, exit));
+        exit
     }
 
     /// Reconnects to an existing shim. Until the shim responds, the instance keeps its last known
@@ -395,6 +399,7 @@ impl InstanceTask {
         self.status.ready = is_healthy && standby_reason.is_none();
         let default_address = self.virtual_address().unwrap_or(Ipv4Addr::LOCALHOST);
         let address = health.address.unwrap_or(default_address.into());
+        self.status.address = self.context.networks.is_in_cluster().then_some(address);
         self.status.standby_address = (is_healthy && standby_reason.is_some()).then_some(address);
         if self.status.ready {
             self.status.ready_ms.get_or_insert_with(now_ms);
@@ -509,6 +514,9 @@ impl InstanceTask {
     /// Queues the status for writing if it has changed. The first reported exit is final, because a
     /// later one only reflects an earlier agent's cleanup.
     fn report_status(&mut self) {
+        if self.status.address.is_none() && self.context.networks.is_in_cluster() {
+            self.status.address = self.virtual_address().map(Into::into);
+        }
         // Containers must see the change before dependents start or a stop signal is sent.
         self.network.iter().for_each(|network| network.update(&self.status));
         let has_exited =

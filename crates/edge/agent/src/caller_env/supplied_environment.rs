@@ -122,10 +122,7 @@ impl SuppliedEnvironment {
 
     /// Returns the variables from the service's `env_file`, except the port and identity variables
     /// that Synod sets.
-    pub(super) fn env_file_variables(
-        &self,
-        service: &Service,
-    ) -> impl Iterator<Item = (&str, &str)> {
+    pub fn env_file_variables(&self, service: &Service) -> impl Iterator<Item = (&str, &str)> {
         let variables = self.env_files.get(&service.name).into_iter().flatten();
         let is_reserved = |name: &str| {
             let is_port = name == "PORT" || name.starts_with("PORT_");

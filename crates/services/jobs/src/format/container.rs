@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use synod_spec::{
     Artifact, Container, Dockerfile, DockerfileBuild, Image, ImageSource, Mount, MountSource,
-    NetworkMode, Resources, Template,
+    NetworkMode, NodePull, Resources, Template,
 };
 
 use super::{fields, variants, words};
@@ -42,7 +42,10 @@ fields!(Image {
     platform: Option<String>,
     inherits_health: bool,
     inherits_stop_signal: bool,
+    node_pull: Option<NodePull>,
 });
+
+fields!(NodePull {} optional { login: Option<String> });
 
 variants!(ImageSource {
     Archive(path: PathBuf),

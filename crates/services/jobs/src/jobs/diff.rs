@@ -49,7 +49,9 @@ impl AppDiff {
             snapshot.state.check_move(&apply.app, &target.node)?;
         }
         let old = snapshot.state.record.as_ref().map(|record| &*record.value);
-        if let Some(old) = old.filter(|old| !apply.force && old.app.path != apply.app.path) {
+        let checks_path = !apply.force && !apply.app.is_relocated();
+        let located = old.filter(|old| checks_path && !old.app.is_relocated());
+        if let Some(old) = located.filter(|old| old.app.path != apply.app.path) {
             return Err(ApplyError::PathConflict {
                 app: apply.app.name.clone(),
                 existing: old.app.path.clone(),
@@ -94,6 +96,8 @@ impl AppDiff {
             let build = self.record.builds.get(name).map(String::as_str);
             let values = values.get(name).cloned().unwrap_or_default();
             let old = existing.get(name);
+            let (caller, target) =
+                if spec.is_relocated() { (None, None) } else { (caller, target) };
             let (mut change, mut job) =
                 diff_service(apply, spec, build, values, &snapshot.state, caller, target)?;
             if let (None, Some(job), Some(directories)) =

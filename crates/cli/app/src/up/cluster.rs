@@ -1,0 +1,124 @@
+//! The steps that `synod up` adds for a cluster.
+
+mod architecture;
+mod paths;
+mod upload;
+mod variables;
+
+use std::fs;
+
+use anyhow::Result;
+use synod_api::ApplyRequest;
+use synod_cli_session::CliSession;
+use synod_client::AdminClient;
+use synod_daemon::launch;
+use synod_images::{ImageStore, ImageWriter};
+use synod_operation::{Failure, FailureKind, Interrupts};
+use synod_spec::{App, MountSource, Service};
+
+use architecture::NodeArchitectures;
+
+/// The cluster to which an app is deployed.
+pub(super) struct ClusterTarget<'a> {
+    session: &'a CliSession,
+    client: AdminClient,
+    architectures: NodeArchitectures,
+}
+
+impl<'a> ClusterTarget<'a> {
+    /// Refuses services that the cluster cannot run, and chooses the platforms of images. Returns
+    /// `None` outside a cluster, and for a test, which stays on this machine.
+    pub(super) async fn open(
+        session: &'a CliSession,
+        request: &mut ApplyRequest,
+    ) -> Result<Option<Self>> {
+        if request.apply.orphan_after_ms.is_some() || !session.is_cluster()? {
+            return Ok(None);
+        }
+        let app = &mut request.apply.app;
+        if session.data_dir.is_remote() {
+            refuse(app.services.values().filter_map(pinning_reason).collect())?;
+        }
+        let client = launch::ensure(&session.data_dir, &session.terminal).await?;
+        let nodes = session.with_retry(async || client.list_nodes().await).await?;
+        let architectures = NodeArchitectures::new(nodes.nodes);
+        portable_mut(app).for_each(|service| architectures.choose_platform(service));
+        Ok(Some(Self { session, client, architectures }))
+    }
+
+    /// Makes the portable services of a resolved request independent of this machine.
+    pub(super) fn relocate(&self, request: &mut ApplyRequest) -> Result<()> {
+        let data_dir = &self.session.data_dir;
+        let (app, store) = (&mut request.apply.app, ImageStore::new(data_dir.images()));
+        let checked = portable_mut(app).map(|it| self.architectures.constrain(it, &store));
+        refuse(checked.filter_map(Result::err).collect())?;
+        // The parser resolves paths against the canonical location of the manifest.
+        let manifest = fs::canonicalize(&app.path)?;
+        let text = synod_manifest::decode_text(&fs::read(&manifest)?).unwrap_or_default();
+        let daemon_dir = text.contains("${daemon.dir}").then(|| data_dir.path());
+        paths::relocate(app, manifest.parent().unwrap_or(&manifest), daemon_dir);
+        if let Some(environment) = &request.caller_env {
+            refuse(variables::move_to_secrets(app, environment, &mut request.secrets))?;
+        }
+        for service in portable_mut(app) {
+            request.apply.builds.remove(&service.name);
+            request.apply.sources.remove(&service.name);
+        }
+        if app.is_relocated() {
+            request.caller_env = None;
+        }
+        Ok(())
+    }
+
+    /// Relocates the request, and stores its images and artifacts on a majority of the servers.
+    pub(super) async fn prepare(
+        &self,
+        request: &mut ApplyRequest,
+        store: Option<&ImageWriter>,
+        interrupts: &mut Interrupts,
+    ) -> Result<()> {
+        let local = request.apply.app.clone();
+        self.relocate(request)?;
+        let Some(store) = store else { return Ok(()) };
+        let upload =
+            async || upload::run(&self.client, store, &local, &self.session.terminal).await;
+        tokio::select! {
+            biased;
+            () = interrupts.next() => {
+                Err(Failure::new(FailureKind::Interrupted, "interrupted; nothing was changed").into())
+            }
+            uploaded = self.session.with_retry(upload) => uploaded,
+        }
+    }
+}
+
+fn portable_mut(app: &mut App) -> impl Iterator<Item = &mut Service> {
+    app.services.values_mut().filter(|service| service.is_portable())
+}
+
+/// Explains why a service can run only on this machine, and names the key that changes that.
+fn pinning_reason(service: &Service) -> Option<String> {
+    let name = &service.name;
+    match service.mounts().iter().find(|mount| matches!(mount.source, MountSource::Bind(_))) {
+        _ if service.is_portable() => None,
+        Some(mount) => Some(format!(
+            "service.{name}.volumes: {} is mounted from this machine; use a named volume or \
+             `files`, or copy it into the image",
+            mount.target
+        )),
+        None => Some(format!(
+            "service.{name}: runs from this machine's files; add artifact = \"DIRECTORY\" to upload \
+             them, or image = \"NAME\""
+        )),
+    }
+}
+
+fn refuse(problems: Vec<String>) -> Result<()> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let problems = problems.join("\n  ");
+    let message =
+        format!("the cluster cannot run this app; nothing was changed [SYN-0001]\n  {problems}");
+    Err(Failure::new(FailureKind::Usage, message).into())
+}
