@@ -1,11 +1,14 @@
 //! `synod console`.
 
 mod pbft;
+mod remote;
 
 use std::env;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Args;
 use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_cli_session::{CliSession, block_on};
@@ -19,6 +22,7 @@ use synod_term::{Exit, OutputFormat, Terminal};
 ///
 /// A link works once and expires after ten minutes. The browser that opens it stays signed in for
 /// 30 days. With --roster, this command serves the page of a PBFT store itself, until Ctrl-C.
+/// With --context, it relays the cluster's console until Ctrl-C, with the role of your token.
 #[derive(Debug, Args)]
 pub struct ConsoleArgs {
     /// Make a link with read-only access
@@ -43,6 +47,12 @@ pub struct ConsoleArgs {
     output: OutputFormat,
 }
 
+impl ConsoleArgs {
+    fn role(&self) -> ConsoleRole {
+        if self.viewer { ConsoleRole::Viewer } else { ConsoleRole::Operator }
+    }
+}
+
 pub fn run(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
@@ -52,6 +62,9 @@ async fn execute(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
         return pbft::run(session, args, roster).await;
     }
     let CliSession { data_dir, terminal } = session;
+    if data_dir.is_remote() {
+        return remote::run(session, args).await;
+    }
     let client = data_dir.client();
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
         let message = "no daemon is running to serve the console; `synod up` or `synod daemon start` \
@@ -63,12 +76,24 @@ async fn execute(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
         terminal.info("revoked all links and signed out all browsers");
         return Ok(Exit::Success);
     }
-    let role = if args.viewer { ConsoleRole::Viewer } else { ConsoleRole::Operator };
+    let role = args.role();
     let console_user =
         ConsoleUser { name: args.name.clone().unwrap_or_else(|| user_name(session)), role };
     let link = client.create_console_link(&console_user).await.map_err(explain_missing_console)?;
     print_link(terminal, args, &link)?;
     Ok(Exit::Success)
+}
+
+/// Creates the directory for the links and sessions of a console that this command serves.
+fn grant_directory() -> Result<tempfile::TempDir> {
+    tempfile::Builder::new()
+        .prefix("synod-console-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .context(
+            "failed to create a temporary directory for the console; set TMPDIR to a writable \
+             directory",
+        )
 }
 
 fn print_link(terminal: &Terminal, args: &ConsoleArgs, link: &ConsoleLink) -> Result<()> {
@@ -90,7 +115,7 @@ fn print_link(terminal: &Terminal, args: &ConsoleArgs, link: &ConsoleLink) -> Re
 /// Prints a console link to `app`, if the daemon has a console.
 pub(crate) async fn print_app_link(client: &AdminClient, app: &str, session: &CliSession) {
     let terminal = &session.terminal;
-    if terminal.is_quiet() {
+    if terminal.is_quiet() || client.is_remote() {
         return;
     }
     let console_user = ConsoleUser { name: user_name(session), role: ConsoleRole::Operator };

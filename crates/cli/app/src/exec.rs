@@ -1,5 +1,7 @@
 //! `synod exec` and `synod env`: expose a service's environment to the user's commands.
 
+mod remote;
+
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt;
@@ -20,6 +22,7 @@ use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_shell::quote;
 use synod_term::{Exit, OutputFormat};
+use synod_view::describe_spawn_error;
 
 /// Run a command with a service's environment, directory and user.
 ///
@@ -37,6 +40,10 @@ pub struct ExecArgs {
     #[arg(trailing_var_arg = true, required = true, value_name = "CMD")]
     command: Vec<String>,
 
+    /// In a cluster, use the service's instance on this node [default: the newest ready instance]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+
     /// Accept Docker's -i, -t and -T, which have no effect: a terminal is used if there is one
     #[arg(short = 'i', short_aliases = ['t', 'T'], action = clap::ArgAction::Count, hide = true)]
     _docker_flags: u8,
@@ -51,6 +58,10 @@ pub struct EnvArgs {
     #[arg(value_name = "SERVICE")]
     service: String,
 
+    /// In a cluster, use the service's instance on this node [default: the newest ready instance]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+
     /// The output format
     #[arg(long, value_enum, default_value_t)]
     output: OutputFormat,
@@ -58,6 +69,10 @@ pub struct EnvArgs {
 
 pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
     let program = &args.command[0];
+    if let Some(instance) = block_on(remote::locate(session, &args.service, args.node.as_deref()))?
+    {
+        return block_on(remote::run(session, instance, program, &args.command[1..]));
+    }
     let mut command = service_command(session, &args.service, program)?;
     command.args(&args.command[1..]);
     // Use this terminal's settings. The instance's are missing or stale.
@@ -67,24 +82,18 @@ pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
         }
     }
     // The command replaces this process, and takes over the terminal, signals and exit code.
-    let error = command.exec();
-    let (exit, reason) = match error.kind() {
-        ErrorKind::NotFound => (127, "program not found in the service's PATH".to_owned()),
-        // The PATH search skips inaccessible directories, but then reports `EACCES` instead of
-        // `ENOENT`.
-        ErrorKind::PermissionDenied if !program.contains('/') => (
-            127,
-            "program not found in the service's PATH, or not accessible to its user".to_owned(),
-        ),
-        _ => (126, error.to_string()),
-    };
-    session.terminal.fatal(&format!("cannot run {program}: {reason}"));
+    let (exit, message) = describe_spawn_error(program, &command.exec());
+    session.terminal.fatal(&message);
     Ok(Exit::Command(exit))
 }
 
 pub fn run_env(session: &CliSession, args: &EnvArgs) -> Result<Exit> {
-    let variables =
-        load_from_instance(session, &args.service, instance_variables, last_instance_variables)?;
+    let variables = match block_on(remote::locate(session, &args.service, args.node.as_deref()))? {
+        Some(it) => block_on(session.data_dir.client().instance_variables(&it.node, &it.target))?,
+        None => {
+            load_from_instance(session, &args.service, instance_variables, last_instance_variables)?
+        }
+    };
     if args.output == OutputFormat::Json {
         session.terminal.print(&serde_json::to_string_pretty(&variables)?)?;
         return Ok(Exit::Success);
@@ -172,10 +181,12 @@ async fn find_instance(
     let CliSession { data_dir, terminal } = session;
     // The environment is on disk. Starting a daemon would also start services, as an unwanted side
     // effect.
-    if !matches!(
-        launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await,
-        Ok(true)
-    ) {
+    if data_dir.belongs_to_worker()
+        || !matches!(
+            launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await,
+            Ok(true)
+        )
+    {
         return find_instance_offline(
             &offline::running(data_dir.path())?,
             arg,

@@ -20,7 +20,7 @@ use synod_spec::Kind;
 use synod_term::{Exit, OutputFormat};
 
 use crate::cause_json::{CauseJson, cause_to_json};
-use crate::view::{PsView, format_links, instance_table};
+use crate::view::{PsView, format_links, instance_table, instance_table_with_nodes};
 
 /// List instances and their states.
 ///
@@ -85,7 +85,9 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     let stdout = terminal.for_stdout();
     let mut lines = Vec::new();
     if !view.instances.is_empty() {
-        lines = instance_table(&view.instances, &stdout, stdout.stdout_width());
+        let render =
+            if data_dir.has_cluster_view() { instance_table_with_nodes } else { instance_table };
+        lines = render(&view.instances, &stdout, stdout.stdout_width());
     }
     for service in view.services.iter().filter(|service| service.state == ServiceState::Stopped) {
         lines.push(format!("{}/{} is stopped; `synod up` starts it", service.app, service.service));

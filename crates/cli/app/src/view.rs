@@ -5,6 +5,8 @@ mod layout;
 mod live;
 mod rows;
 
-pub(crate) use instances::{format_links, format_urls, instance_table, live_table};
+pub(crate) use instances::{
+    format_links, format_urls, instance_table, instance_table_with_nodes, live_table,
+};
 pub(crate) use live::LiveDisplay;
 pub(crate) use rows::{AppRow, InstanceRow, PendingServices, PsView};

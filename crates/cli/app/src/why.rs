@@ -43,13 +43,14 @@ pub fn run(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let client = data_dir.client();
-    let reader = LogReader::new(data_dir.path());
+    let reader = session.log_reader();
     let subject = args.subject.as_deref();
     if let Some(trace) = subject.and_then(trace_id) {
         let causes = why::diagnose_trace(&client, &reader, &trace).await?;
         return print_causes(terminal, args.output, &causes, Some(&trace));
     }
     let is_running = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
+    let is_running = if data_dir.is_remote() { Ok(is_running?) } else { is_running };
     if !matches!(is_running, Ok(true)) {
         let mut causes = why::diagnose_offline(data_dir, subject).await?;
         causes.extend(stalled::disk::full(data_dir));
@@ -62,7 +63,10 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
     }
     let mut examined = subject;
     let causes = match subject {
-        Some(url) if url.contains("://") => why::diagnose_url(&client, &reader, url).await?,
+        Some(url) if url.contains("://") => {
+            data_dir.require_local("`synod why URL`")?;
+            why::diagnose_url(&client, &reader, url).await?
+        }
         Some(name) => diagnose_name(&client, &reader, name).await?,
         None => {
             let apps = client.apps(None).await?;

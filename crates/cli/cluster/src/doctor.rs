@@ -10,7 +10,8 @@ use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
 use synod_diagnose::doctor::{
-    CheckState, DoctorFinding, certificates, cluster, containers, disk, gateway, pbft, secrets,
+    CheckState, DoctorFinding, certificates, cluster, containers, disk, gateway, nodes, pbft,
+    secrets,
 };
 use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 
@@ -21,7 +22,8 @@ use crate::endpoint::EndpointArgs;
 /// Without DIR, checks the cluster's quorum, versions, clocks, states, hosts, addresses, disks,
 /// certificates and authority. The member that you name queries the others. With DIR, checks that
 /// directory and its disk. With --roster, checks a PBFT store, and whether its members share a
-/// host, an operator or a key. Exits with 1 if a check is `bad`.
+/// host, an operator or a key. On a server of several machines, also checks each node and the
+/// ports between them. Exits with 1 if a check is `bad`.
 #[derive(Debug, Args)]
 pub struct DoctorArgs {
     /// Check this data directory instead of the cluster; its member may be down
@@ -66,8 +68,12 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
             (None, None) => {
                 let client_at = |url: &str| args.endpoint.client_at(url, session);
                 let client = args.endpoint.client(session)?;
-                let mut findings = cluster::check(&client, &client_at).await?;
+                let member = args.endpoint.member_client(session)?;
+                let mut findings = cluster::check(&member, &client_at).await?;
                 if !args.endpoint.is_explicit() {
+                    if session.data_dir.has_cluster_view() {
+                        findings.extend(nodes::check(&client).await);
+                    }
                     findings.extend(secrets::check_key_file(session.data_dir.path()));
                     findings.extend(containers::check_if_used(session.data_dir.path()));
                 }

@@ -2,7 +2,7 @@
 
 mod tail;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
@@ -12,7 +12,7 @@ use synod_cli_session::manifest_file::{self, LocalManifest};
 use synod_cli_session::{CliSession, log_lines, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
-use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader, trace_id};
+use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader, LoggedServices, trace_id};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_telemetry::Log;
 use synod_term::{Exit, OutputFormat, Terminal};
@@ -77,22 +77,25 @@ pub struct LogsArgs {
 /// An app and its selected services. An empty list selects all.
 type LogSelection = (String, Vec<String>);
 
-/// The services that have stored logs, by app.
-type LoggedServices = BTreeMap<String, BTreeSet<String>>;
-
 pub fn run(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
     run_app_command(session, execute(session, args))
 }
 
 async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
     let dir = session.data_dir.path();
-    let reader = LogReader::new(dir);
-    let logged_services = reader.services()?;
     let client = session.data_dir.client();
     let CliSession { data_dir, terminal } = session;
     let probe = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
-    let is_running = matches!(probe, Ok(true));
+    let is_worker = data_dir.belongs_to_worker();
+    let is_running = matches!(probe, Ok(true)) && !is_worker;
+    let reader = if is_running { session.log_reader() } else { LogReader::new(dir) };
+    if is_worker || !is_running && data_dir.has_cluster_view() && !data_dir.is_remote() {
+        terminal.info("showing only this node's logs; a running server shows those of all nodes");
+    }
     let selection = match probe {
+        _ if is_worker => {
+            Err(Failure::new(FailureKind::NotFound, "this worker has no such logs").into())
+        }
         Ok(_) => select_running(&client, args).await,
         Err(error) => Err(error),
     };
@@ -101,10 +104,12 @@ async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
         Err(error)
             if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
         {
-            let Some((app, services)) = select_stored(&logged_services, args)? else {
+            let Some((app, services)) = select_stored(&reader.all_services().await?, args)? else {
                 return Err(error);
             };
-            if !offline::is_running(dir, &app)? {
+            let is_known = !is_worker
+                && (!reader.covers_cluster() || kind_of(&error) == FailureKind::NotFound);
+            if is_known && !offline::is_running(dir, &app)? {
                 let message = format!("{app} is not running; showing its stored logs");
                 session.terminal.info(&message);
             }

@@ -82,6 +82,9 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
         }
         let now = client.show_usage(&params).await?;
         let rows = rows(&before, &now);
+        if !is_live {
+            now.missing_nodes.values().for_each(|message| session.warn_missing_node(message));
+        }
         if args.output == OutputFormat::Json {
             terminal.print(&serde_json::to_string_pretty(&json!({ "services": rows }))?)?;
             return Ok(Exit::Success);
@@ -92,6 +95,8 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
             return Ok(Exit::Success);
         }
         let mut lines = table(&rows, terminal, terminal.width());
+        let missing = now.missing_nodes.keys().map(|node| format!("node {node} did not respond"));
+        lines.splice(..0, missing.map(|line| terminal.paint(Tone::Warning, &line)));
         // The cursor needs one more row.
         lines.truncate(terminal.height().saturating_sub(1));
         canvas.draw(terminal, &lines);
@@ -229,7 +234,13 @@ mod tests {
     use synod_term::ColorChoice;
 
     fn usage(at_ms: u64, counted_ms: u64, services: Vec<ServiceUsage>) -> UsageSnapshot {
-        UsageSnapshot { at_ms, counted_ms, latency_bounds_us: vec![1000, 2000], services }
+        UsageSnapshot {
+            at_ms,
+            counted_ms,
+            latency_bounds_us: vec![1000, 2000],
+            services,
+            missing_nodes: [].into(),
+        }
     }
 
     fn web_usage(requests: u64, latencies: [u64; 3], cpu_us: u64) -> ServiceUsage {

@@ -115,6 +115,9 @@ async fn execute(session: &CliSession, args: &TraceArgs) -> Result<Exit> {
         TraceCommand::Ls(ls_args) => list(&client, terminal, ls_args, args.output).await,
         TraceCommand::Show { id } => {
             let trace = client.show_trace_json(&id.to_string()).await?;
+            for (_, message) in trace["missing_nodes"].as_object().into_iter().flatten() {
+                session.warn_missing_node(message.as_str().unwrap_or_default());
+            }
             match args.output {
                 OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&trace)?)?,
                 OutputFormat::Table => {

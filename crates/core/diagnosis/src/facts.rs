@@ -10,6 +10,7 @@ use crate::RequestTrace;
 /// The observed state of a machine's apps.
 #[derive(Clone, Debug, Default)]
 pub struct SystemFacts {
+    pub is_cluster: bool,
     /// The services, of one app or of all.
     pub services: Vec<ServiceFacts>,
     /// The disks that services write to.

@@ -18,6 +18,7 @@ mod latency;
 mod later_work;
 mod line_kind;
 mod output;
+mod placement;
 mod request_failure;
 mod response;
 mod root_cause;

@@ -119,7 +119,8 @@ impl ServiceFacts {
     /// Returns an instance that is still ready although the service is unhealthy.
     pub(crate) fn serving_instance(&self) -> Option<&str> {
         let is_ready = |status: &Option<InstanceStatus>| status.as_ref().is_some_and(|s| s.ready);
-        let ready = self.instances.iter().find(|(_, status)| is_ready(status));
+        let ready =
+            self.instances.iter().find(|(it, status)| is_ready(status) && !it.waits_for_node());
         ready.filter(|_| !self.is_healthy()).map(|(instance, _)| &*instance.id)
     }
 

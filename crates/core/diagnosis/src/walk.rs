@@ -4,6 +4,7 @@ use synod_placement::{Exit, ExitCause, VersionRequirement, unmet_reason};
 use synod_text::format_size;
 
 use crate::output::{RuleMatch, exit_error, fatal_match, last_error, last_match};
+use crate::placement::placement_cause;
 use crate::root_cause::RootCause;
 use crate::rules::{CONNECTION_FAILED, OUT_OF_MEMORY, PORT_TAKEN, UNKNOWN};
 use crate::{Reason, ServiceFacts, SystemFacts};
@@ -36,6 +37,9 @@ impl<'a> DependencyWalk<'a> {
             let stopped =
                 RootCause::new(service, "stopped", "it was stopped", "`synod up` starts it");
             return is_required.then_some(stopped);
+        }
+        if let Some(root_cause) = placement_cause(service).filter(|_| self.facts.is_cluster) {
+            return Some(root_cause);
         }
         if let Some(root_cause) = self.visit_needs(service).or_else(|| self.visit_callees(service))
         {

@@ -36,7 +36,7 @@ pub fn trace_lines<'a>(
         let apps: BTreeSet<&str> = trace.spans.iter().map(|span| &*span.app).collect();
         let mut found = Vec::new();
         // App names in spans are untrusted and become paths, so only known apps are searched.
-        let known_apps = reader.services()?;
+        let known_apps = reader.all_services().await?;
         for app in apps.into_iter().filter(|app| known_apps.contains_key(*app)).take(APPS_MAX) {
             let time = start_us..=end_us.saturating_add(TRACE_GRACE_US);
             found.extend(

@@ -1,5 +1,7 @@
 //! Filters log lines by level, text and trace.
 
+use serde::{Deserialize, Serialize};
+
 use crate::line::{LogLevel, LogLine};
 use crate::record::LogStream;
 
@@ -8,7 +10,7 @@ use crate::record::LogStream;
 const HEAD_BYTES: usize = 120;
 
 /// Conditions on the content of a line.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogFilter {
     /// The minimum level. Lines without a level do not match.
     pub level: Option<LogLevel>,

@@ -1,27 +1,29 @@
 //! Queries an app's logs: merges its slots by time, and optionally follows new output.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use synod_sys::directory::DirectoryWatch;
 use tokio::sync::mpsc;
 
 use crate::cursor::SlotCursor;
 use crate::filter::{LevelTracker, LogFilter};
 use crate::line::LogLine;
-use crate::record::LogStream;
+use crate::remote::{ClusterLogs, LogEvent, LogSender, LoggedServices};
+use crate::tail::TailBuffer;
 
 /// The number of lines buffered for a slow consumer. When the buffer is full, reading pauses and
 /// the lines stay on disk.
 const CHANNEL_CAPACITY: usize = 256;
-/// The maximum tail length, because the tail is buffered in memory.
-const TAIL_LINES_MAX: usize = 100_000;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LogQuery {
     pub app: String,
     /// Only these services; all of them when empty.
@@ -49,23 +51,43 @@ impl LogQuery {
     }
 }
 
-/// Reads the logs kept in a data directory. Needs no daemon.
+/// Reads the logs kept in a data directory, which needs no daemon, or those of a cluster.
 #[derive(Clone, Debug)]
 pub struct LogReader {
     logs_dir: PathBuf,
+    cluster: Option<Arc<dyn ClusterLogs>>,
 }
 
 impl LogReader {
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
-        Self { logs_dir: data_dir.join("logs") }
+        Self { logs_dir: data_dir.join("logs"), cluster: None }
     }
 
-    /// Returns the services that have logs, by app, whether or not they are running.
+    /// Sends queries to `cluster`. They must then start inside a Tokio runtime.
+    #[must_use]
+    pub fn with_cluster(self, cluster: Arc<dyn ClusterLogs>) -> Self {
+        Self { cluster: Some(cluster), ..self }
+    }
+
+    #[must_use]
+    pub fn covers_cluster(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    /// Like [`Self::services`], on all nodes that queries cover.
+    pub async fn all_services(&self) -> io::Result<LoggedServices> {
+        match &self.cluster {
+            Some(cluster) => cluster.services().await,
+            None => self.services(),
+        }
+    }
+
+    /// Returns the services that have logs on this machine, whether or not they are running.
     ///
     /// # Errors
     /// Fails if the data directory cannot be read.
-    pub fn services(&self) -> io::Result<BTreeMap<String, BTreeSet<String>>> {
+    pub fn services(&self) -> io::Result<LoggedServices> {
         let apps = directories(&self.logs_dir)?.into_iter().map(|(app, directory)| {
             let services = directories(&directory)?.into_iter().map(|(service, _)| service);
             Ok((app, services.collect()))
@@ -79,6 +101,17 @@ impl LogReader {
     /// Fails if the system is out of threads, file descriptors or inotify watches.
     pub fn query(&self, query: LogQuery) -> io::Result<LogLines> {
         let (sender, lines) = mpsc::channel(CHANNEL_CAPACITY);
+        if let Some(cluster) = self.cluster.clone() {
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = sender.closed() => {}
+                    result = cluster.run(query, sender.clone()) => if let Err(error) = result {
+                        let _ = sender.send(Err(error)).await;
+                    }
+                }
+            });
+            return Ok(LogLines { lines, cluster: self.cluster.clone(), _cancel: None });
+        }
         let (cancelled, cancel) = synod_sys::spawn::pipe()?;
         let mut merger = SlotMerger::new(self.logs_dir.clone(), query)?;
         // Reading and watching files blocks, so use a thread. It exits when `LogLines` is dropped.
@@ -87,16 +120,17 @@ impl LogReader {
                 let _ = sender.blocking_send(Err(error));
             }
         })?;
-        Ok(LogLines { lines, _cancel: cancel })
+        Ok(LogLines { lines, cluster: None, _cancel: Some(cancel) })
     }
 }
 
 /// The lines of a running query. Dropping this cancels the query.
 #[derive(Debug)]
 pub struct LogLines {
-    lines: mpsc::Receiver<io::Result<LogLine>>,
+    lines: mpsc::Receiver<io::Result<LogEvent>>,
+    cluster: Option<Arc<dyn ClusterLogs>>,
     /// Closing it wakes the reading thread.
-    _cancel: OwnedFd,
+    _cancel: Option<OwnedFd>,
 }
 
 impl LogLines {
@@ -107,6 +141,18 @@ impl LogLines {
     /// # Errors
     /// Fails if a segment cannot be read, which ends the query.
     pub async fn next(&mut self) -> io::Result<Option<LogLine>> {
+        while let Some(event) = self.next_event().await? {
+            match (event, &self.cluster) {
+                (LogEvent::Line(line), _) => return Ok(Some(line)),
+                (LogEvent::NodeMissing(message), Some(cluster)) => cluster.report_missing(&message),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Like [`Self::next`], but also returns the events between the lines.
+    pub async fn next_event(&mut self) -> io::Result<Option<LogEvent>> {
         self.lines.recv().await.transpose()
     }
 }
@@ -135,13 +181,11 @@ impl SlotMerger {
         Ok(Self { logs_dir, query, slots: BTreeMap::new(), watch })
     }
 
-    fn run(
-        &mut self,
-        sender: &mpsc::Sender<io::Result<LogLine>>,
-        cancelled: &OwnedFd,
-    ) -> io::Result<()> {
+    fn run(&mut self, sender: &LogSender, cancelled: &OwnedFd) -> io::Result<()> {
         self.find_slots(StartPosition::FromQuery)?;
-        if self.send_existing(sender)?.is_err() {
+        if self.send_existing(sender)?.is_err()
+            || sender.blocking_send(Ok(LogEvent::CaughtUp)).is_err()
+        {
             return Ok(());
         }
         for slot in self.slots.values_mut() {
@@ -167,38 +211,23 @@ impl SlotMerger {
     }
 
     /// Sends the lines that existed when the query started.
-    fn send_existing(
-        &mut self,
-        sender: &mpsc::Sender<io::Result<LogLine>>,
-    ) -> io::Result<Result<(), ReceiverDropped>> {
+    fn send_existing(&mut self, sender: &LogSender) -> io::Result<Result<(), ReceiverDropped>> {
         let Some(tail) = self.query.tail else { return self.send_all(sender) };
-        let tail = tail.min(TAIL_LINES_MAX);
-        let mut tail_lines = VecDeque::new();
-        // Synod's own notices do not count toward the tail.
-        let is_printed = |line: &LogLine| line.stream != LogStream::Synod;
-        let mut printed = 0;
+        let mut tail = TailBuffer::new(tail);
         while let Some(line) = self.next(sender)? {
-            printed += usize::from(is_printed(&line));
-            tail_lines.push_back(line);
-            while printed > tail {
-                printed -=
-                    usize::from(tail_lines.pop_front().is_some_and(|line| is_printed(&line)));
-            }
+            tail.push(line);
         }
-        for line in tail_lines {
-            if sender.blocking_send(Ok(line)).is_err() {
+        for line in tail.into_lines() {
+            if sender.blocking_send(Ok(LogEvent::Line(line))).is_err() {
                 return Ok(Err(ReceiverDropped));
             }
         }
         Ok(Ok(()))
     }
 
-    fn send_all(
-        &mut self,
-        sender: &mpsc::Sender<io::Result<LogLine>>,
-    ) -> io::Result<Result<(), ReceiverDropped>> {
+    fn send_all(&mut self, sender: &LogSender) -> io::Result<Result<(), ReceiverDropped>> {
         while let Some(line) = self.next(sender)? {
-            if sender.blocking_send(Ok(line)).is_err() {
+            if sender.blocking_send(Ok(LogEvent::Line(line))).is_err() {
                 return Ok(Err(ReceiverDropped));
             }
         }
@@ -206,7 +235,7 @@ impl SlotMerger {
     }
 
     /// Returns the earliest unread matching line of all slots.
-    fn next(&mut self, sender: &mpsc::Sender<io::Result<LogLine>>) -> io::Result<Option<LogLine>> {
+    fn next(&mut self, sender: &LogSender) -> io::Result<Option<LogLine>> {
         for slot in self.slots.values_mut() {
             // Check for cancellation, or a flood of non-matching lines would keep the thread alive.
             while slot.next.is_none() && !slot.exhausted && !sender.is_closed() {

@@ -26,6 +26,7 @@ pub mod namespace;
 pub mod poll;
 pub mod port;
 pub mod process;
+pub mod pty;
 pub mod random;
 pub mod reap;
 pub mod signal;

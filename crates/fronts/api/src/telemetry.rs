@@ -76,6 +76,9 @@ pub struct TraceDetails {
     pub logs: Vec<Log>,
     /// The output lines of instances that contain the trace's id.
     pub printed: Vec<LogLine>,
+    /// A sentence about each node of a cluster that did not respond, by name.
+    #[serde(default, skip_serializing_if = "crate::MissingNodes::is_empty")]
+    pub missing_nodes: crate::MissingNodes,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

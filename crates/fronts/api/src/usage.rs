@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::MissingNodes;
+
 /// A snapshot of the services' counters. Subtract two snapshots to get rates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -15,6 +17,9 @@ pub struct UsageSnapshot {
     pub latency_bounds_us: Vec<u64>,
     /// The services, ordered by app and name.
     pub services: Vec<ServiceUsage>,
+    /// A sentence about each node of a cluster that did not respond, by name.
+    #[serde(default, skip_serializing_if = "MissingNodes::is_empty")]
+    pub missing_nodes: MissingNodes,
 }
 
 /// The counters of a service. They reset when the daemon restarts.
@@ -48,7 +53,7 @@ pub struct InstanceUsageReport {
     /// The number of restarts in this slot after an instance exited on its own.
     pub restarts: u32,
     /// The total CPU time, including child processes. Null if the instance is not running on this
-    /// node.
+    /// machine or in its cluster.
     pub cpu_us: Option<u64>,
     /// Resident memory.
     pub memory_bytes: Option<u64>,

@@ -37,15 +37,20 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
 #[derive(Clone)]
 pub(crate) struct BrowserSession {
     pub(crate) user: ConsoleUser,
-    secret: String,
-    grants: Arc<GrantStore>,
+    /// The session's store and secret. `None` if an access token authenticated the connection, which
+    /// closes when the token is revoked.
+    grant: Option<(Arc<GrantStore>, String)>,
 }
 
 impl BrowserSession {
+    pub(crate) fn relayed(user: ConsoleUser) -> Self {
+        Self { user, grant: None }
+    }
+
     /// Returns whether the session is neither expired nor revoked. Streams recheck this, because
     /// they outlive the initial check.
     pub(crate) fn is_valid(&self) -> bool {
-        self.grants.session(&self.secret).is_some()
+        self.grant.as_ref().is_none_or(|(grants, secret)| grants.session(secret).is_some())
     }
 }
 
@@ -82,7 +87,7 @@ async fn authorize(
     }
     let session = cookies(headers, COOKIE).find_map(|secret| {
         let user = grants.session(secret)?;
-        Some(BrowserSession { user, secret: secret.to_owned(), grants: Arc::clone(grants) })
+        Some(BrowserSession { user, grant: Some((Arc::clone(grants), secret.to_owned())) })
     });
     let url = PageUrl::from_uri(request.uri());
     // A prefetch must not consume the single-use token.

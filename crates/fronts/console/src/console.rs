@@ -17,6 +17,7 @@ use synod_sagas::Sagas;
 use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::{QueryError, Telemetry, TraceId};
+use synod_view::ClusterView;
 
 use crate::diagnosis_cache::DiagnosisCache;
 use crate::error::PageError;
@@ -35,6 +36,8 @@ pub struct ConsoleDeps {
     pub data_dir: PathBuf,
     /// The node that the daemon runs instances on.
     pub node: String,
+    /// Set on a cluster's server.
+    pub cluster_view: Option<ClusterView>,
     pub store: Arc<dyn Store>,
     /// The store's membership.
     pub cluster: Arc<dyn Cluster>,
@@ -118,7 +121,10 @@ impl Console {
         }
         Ok(Self(Arc::new(ConsoleState {
             jobs: Jobs::new(Arc::clone(&deps.store)),
-            logs: LogReader::new(&deps.data_dir),
+            logs: deps
+                .cluster_view
+                .as_ref()
+                .map_or_else(|| LogReader::new(&deps.data_dir), ClusterView::log_reader),
             addresses: AddressStore::for_node(Arc::clone(&deps.store), &deps.node),
             diagnoses: DiagnosisCache::default(),
             deps,

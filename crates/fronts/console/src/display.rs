@@ -185,9 +185,8 @@ impl StatusLabel {
     pub(crate) fn tone(&self) -> &'static str {
         match &*self.0 {
             "unreachable" | "dead letters" | "degraded" | "exited" | "failed" | "failing"
-            | "held" | "refused" | "silent" | "stuck" | "unknown" | "unreadable" | "unready" => {
-                "bad"
-            }
+            | "held" | "lost" | "refused" | "silent" | "stuck" | "unknown" | "unreadable"
+            | "unready" => "bad",
             "backup" | "current" | "done" | "follower" | "leader" | "primary" | "ready" => "good",
             "behind" | "changing view" | "draining" | "given-up" | "no voter" | "pending"
             | "rotating" | "running" | "starting" | "stopping" | "undoing" | "updating"

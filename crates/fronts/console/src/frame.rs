@@ -7,7 +7,7 @@ use std::time::Duration;
 use askama::Template;
 use axum::response::{Html, IntoResponse, Response};
 use http::request::Parts;
-use synod_api::{ConsoleRole, ConsoleUser};
+use synod_api::{ConsoleRole, ConsoleUser, MissingNodes};
 use synod_jobs::AppOverview;
 use synod_sys::clock::now_us;
 
@@ -36,6 +36,8 @@ pub(crate) struct PageFrame {
     pub(crate) apps: BTreeSet<String>,
     /// Set if the running apps could not be read from the store.
     pub(crate) store_error: Option<String>,
+    pub(crate) is_cluster: bool,
+    pub(crate) missing_nodes: MissingNodes,
     pub(crate) window: TimeWindow,
     pub(crate) user: ConsoleUser,
     pub(crate) theme: &'static str,
@@ -65,7 +67,7 @@ impl PageFrame {
                 Ok(Err(error)) => (Vec::new(), Some(error.to_string())),
                 Err(_) => (Vec::new(), Some("timed out after one second".to_owned())),
             };
-        let apps_with_logs = console.logs.services().unwrap_or_default().into_keys();
+        let (apps_with_logs, missing_nodes) = apps_with_logs(console).await;
         let apps: BTreeSet<_> =
             running.iter().map(|overview| overview.app.clone()).chain(apps_with_logs).collect();
         // App names become paths, so only known apps are accepted.
@@ -97,6 +99,8 @@ impl PageFrame {
             running,
             apps,
             store_error,
+            is_cluster: console.deps.cluster_view.is_some(),
+            missing_nodes,
             window,
         };
         (frame, error)
@@ -228,7 +232,7 @@ impl PageFrame {
     }
 
     pub(crate) fn sections(&self) -> &'static [MenuSection] {
-        SECTIONS
+        &SECTIONS[..SECTIONS.len() - usize::from(!self.is_cluster)]
     }
 
     pub(crate) fn section(&self) -> &'static MenuSection {
@@ -265,6 +269,15 @@ impl PageFrame {
     pub(crate) fn zone(&self) -> String {
         self.until().zoned().strftime("%Z").to_string()
     }
+}
+
+async fn apps_with_logs(console: &Console) -> (Vec<String>, MissingNodes) {
+    let Some(view) = &console.deps.cluster_view else {
+        let apps = console.logs.services().unwrap_or_default().into_keys();
+        return (apps.collect(), MissingNodes::new());
+    };
+    let all = view.logged_services().await;
+    (all.by_node.into_values().flatten().map(|(app, _)| app).collect(), all.missing)
 }
 
 fn failing_service_count(app: &AppOverview) -> usize {

@@ -35,9 +35,11 @@ pub struct ConsoleFront {
 impl ConsoleFront {
     /// Serves `routes` and the assets behind the access check.
     pub(crate) fn guarded(routes: Router, grants: &Arc<GrantStore>, tasks: &Tasks) -> Self {
-        let router = routes
-            .route("/assets/{name}", get(assets::serve))
-            .layer(from_fn_with_state(Arc::clone(grants), access::check));
+        Self::without_assets(routes.route("/assets/{name}", get(assets::serve)), grants, tasks)
+    }
+
+    pub(crate) fn without_assets(routes: Router, grants: &Arc<GrantStore>, tasks: &Tasks) -> Self {
+        let router = routes.layer(from_fn_with_state(Arc::clone(grants), access::check));
         Self { router, tasks: tasks.clone() }
     }
 }
@@ -46,24 +48,29 @@ impl Console {
     /// Returns the front that serves browsers.
     #[must_use]
     pub fn front(&self) -> ConsoleFront {
+        ConsoleFront::guarded(self.routes(), &self.grants, &self.tasks)
+    }
+
+    /// Returns the routes that need a session.
+    pub(crate) fn routes(&self) -> Router {
         let pages = pages::router().with_state(self.clone());
         let (store, live_pages) = (Arc::clone(&self.deps.store), pages.clone());
-        let router = Router::new()
+        Router::new()
             .route("/do/{action}", post(actions::run))
             .route("/live", get(move |request| live::stream(Some(store), live_pages, request)))
             .route("/logs/download", get(log_stream::download))
             .route("/logs/lines", get(log_stream::stream))
             .with_state(self.clone())
-            .merge(pages);
-        ConsoleFront::guarded(router, &self.grants, &self.tasks)
+            .merge(pages)
     }
 
     /// Returns the admin API routes. Their sign-in links point to `port`.
     pub fn api(&self, port: u16) -> Router {
         let link_handler = move |console, body| create_link(console, port, body);
-        Router::new()
+        let routes = Router::new()
             .route("/v1/console", post(link_handler).delete(revoke))
-            .with_state(self.clone())
+            .with_state(self.clone());
+        if self.deps.cluster_view.is_some() { routes.merge(self.relay_route()) } else { routes }
     }
 }
 

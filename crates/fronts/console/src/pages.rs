@@ -8,6 +8,7 @@ mod keys;
 mod logs;
 mod map;
 mod metrics;
+mod nodes;
 mod overview;
 mod palette;
 mod releases;
@@ -49,6 +50,7 @@ pub(crate) fn router() -> Router<Console> {
         .route("/logs", page(logs::show))
         .route("/map", page(map::show))
         .route("/metrics", page(metrics::show))
+        .route("/nodes", page(nodes::show))
         .route("/palette", page(palette::show))
         .route("/releases", page(releases::list))
         .route("/saga", page(sagas::show))

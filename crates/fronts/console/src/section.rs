@@ -11,6 +11,7 @@ pub(crate) struct MenuSection {
     pub(crate) icon: &'static str,
 }
 
+/// The last section is shown only in a cluster.
 #[rustfmt::skip]
 pub(crate) const SECTIONS: &[MenuSection] = &[
     MenuSection { title: "Overview", paths: &["/"], key: 'o', icon: "M1.5 8h3l2-5 3 10 2-5h3" },
@@ -26,6 +27,7 @@ pub(crate) const SECTIONS: &[MenuSection] = &[
     MenuSection { title: "Sagas", paths: &["/sagas", "/saga"], key: 'a', icon: "M2 13h4v-4.5h4v-4.5h4" },
     MenuSection { title: "Store", paths: &["/store", "/keys"], key: 'k', icon: "M3 4c0-2.6 10-2.6 10 0s-10 2.6-10 0v8c0 2.6 10 2.6 10 0v-8M3 8c0 2.6 10 2.6 10 0" },
     MenuSection { title: "Gateway", paths: &["/gateway"], key: 'w', icon: "M1.5 8h8M7 5.5l2.5 2.5-2.5 2.5M8.5 2.5h5v11h-5" },
+    MenuSection { title: "Nodes", paths: &["/nodes"], key: 'n', icon: "M2.5 2.5h11v4.5h-11zM2.5 9h11v4.5h-11zM5 4.75h1M5 11.25h1" },
 ];
 
 impl MenuSection {

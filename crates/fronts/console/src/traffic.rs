@@ -3,6 +3,8 @@
 //! The last few minutes come from the data plane's counters, in slices of a few seconds. Earlier
 //! data comes from the metrics that the daemon records every 30 seconds.
 
+mod nodes;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -68,31 +70,12 @@ impl AppTraffic {
         app: &str,
         window: TimeWindow,
     ) -> Result<Self, PageError> {
-        let recent = console
-            .deps
-            .data_plane
-            .recent_traffic(app, window.first_step_us().min(current_period_start_us(window)));
-        let mut stored = Vec::new();
-        if window.first_step_us() < recent.since_us {
-            for name in series::GATEWAY_METRICS {
-                let query = MetricQuery {
-                    app: Some(app.to_owned()),
-                    name: Some(name.to_owned()),
-                    since_us: Some(
-                        window.first_step_us().saturating_sub(window.step_us() + MINUTE_US),
-                    ),
-                    until_us: Some(window.until_us.min(recent.since_us) + RECORD_INTERVAL_US),
-                    step_us: window.step_us(),
-                    limit: usize::MAX,
-                    ..MetricQuery::default()
-                };
-                stored.extend(
-                    console
-                        .query_telemetry(move |telemetry| series::read(telemetry, &query))
-                        .await?,
-                );
-            }
+        let since_us = window.first_step_us().min(current_period_start_us(window));
+        if let Some(view) = &console.deps.cluster_view {
+            return nodes::read(console, view, app, window, since_us).await;
         }
+        let recent = console.deps.data_plane.recent_traffic(app, since_us);
+        let stored = read_stored(console, app, window, recent.since_us).await?;
         Ok(Self::new(window, &recent, &stored))
     }
 
@@ -252,6 +235,33 @@ impl AppTraffic {
             chart("Latency", DisplayUnit::Micros, latencies).with_headline(stats.p99, ""),
         ]
     }
+}
+
+/// Reads the gateway's recorded metrics for the part of `window` before `until_us`.
+async fn read_stored(
+    console: &Console,
+    app: &str,
+    window: TimeWindow,
+    until_us: u64,
+) -> Result<Vec<Series>, PageError> {
+    let mut stored = Vec::new();
+    if window.first_step_us() < until_us {
+        for name in series::GATEWAY_METRICS {
+            let query = MetricQuery {
+                app: Some(app.to_owned()),
+                name: Some(name.to_owned()),
+                since_us: Some(window.first_step_us().saturating_sub(window.step_us() + MINUTE_US)),
+                until_us: Some(window.until_us.min(until_us) + RECORD_INTERVAL_US),
+                step_us: window.step_us(),
+                limit: usize::MAX,
+                ..MetricQuery::default()
+            };
+            stored.extend(
+                console.query_telemetry(move |telemetry| series::read(telemetry, &query)).await?,
+            );
+        }
+    }
+    Ok(stored)
 }
 
 /// Returns the start of the current period, aligned to a slice.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use synod_agent::{EnvironmentStore, SuppliedEnvironment, UsageReader};
-use synod_api::{DaemonInfo, RejectedObject};
+use synod_api::{DaemonInfo, MissingNodes, RejectedObject};
 use synod_app::{AppApi, WAITS_MAX};
 use synod_certificates::Certificates;
 use synod_deploy::Deployer;
@@ -19,6 +19,7 @@ use synod_serve::ConnectionMetrics;
 use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::Tasks;
 use synod_telemetry::Telemetry;
+use synod_view::ClusterView;
 use tokio::sync::{Mutex, Notify, RwLock};
 
 use crate::cluster::ClusterApi;
@@ -40,6 +41,8 @@ pub struct AdminDependencies {
     pub registry: Registry,
     /// Reads the instances' output.
     pub logs: LogReader,
+    /// Set on a cluster's server.
+    pub cluster_view: Option<ClusterView>,
     /// Spans, logs, metrics and events of this node.
     pub telemetry: Telemetry,
     /// Stores the caller environments that instances inherit.
@@ -232,6 +235,13 @@ impl AdminApi {
 
     pub(crate) fn logs(&self) -> &LogReader {
         &self.state.deps.logs
+    }
+
+    pub(crate) async fn missing_nodes(&self) -> MissingNodes {
+        match &self.state.deps.cluster_view {
+            Some(view) => view.missing_nodes().await,
+            None => MissingNodes::new(),
+        }
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use http::HeaderValue;
 use synod_api::LogLineParams;
 use synod_logs::{LogFilter, LogLevel, LogQuery, trace_id};
 use synod_rest::{AppName, Problem, ProblemKind, QueryParams, is_valid_name, log_response};
@@ -46,5 +47,9 @@ pub(crate) async fn read(
     let lines = api.logs().query(query).map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("failed to read the logs: {error}"))
     })?;
-    Ok(log_response(api.tasks(), permit, lines))
+    let mut response = log_response(api.tasks(), permit, lines);
+    for node in api.missing_nodes().await.into_keys().flat_map(HeaderValue::try_from) {
+        response.headers_mut().append("x-synod-missing-node", node);
+    }
+    Ok(response)
 }

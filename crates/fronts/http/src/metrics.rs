@@ -1,5 +1,6 @@
 //! `/metrics`: services, instances, events, sagas, the store and the daemon itself, for Prometheus.
 
+mod nodes;
 mod releases;
 mod work;
 
@@ -20,8 +21,7 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     let mut page = MetricsPage::default();
     // The lock keeps the readings of concurrent scrapes in order.
     let mut services = api.service_metrics().lock().await;
-    let traffic = api.request_stats();
-    let usage = usage::read(&api, None, &traffic).await?;
+    let (usage, traffic) = usage::read(&api, None).await?;
     services.update(api.jobs(), &usage).await?;
     services.write(&mut page, &usage);
     drop(services);
@@ -32,6 +32,9 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     crate::certificates::write_metrics(&mut page, &api).await;
     write_store(&mut page, &api).await?;
     write_disk(&mut page, &api);
+    if let Some(view) = &api.deps().cluster_view {
+        nodes::write(&mut page, &api, view).await;
+    }
     page.connections(&api.connections().snapshot());
     page.process();
     Ok(([(CONTENT_TYPE, MetricsPage::CONTENT_TYPE)], page.into_text()).into_response())

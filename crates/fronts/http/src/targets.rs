@@ -40,7 +40,13 @@ pub(crate) async fn list(
     QueryParams(query): QueryParams<TargetParams>,
 ) -> Result<Json<Vec<PrometheusTarget>>, Problem> {
     let filter = RegistryFilter { app: query.app, service: None };
-    let registrations = api.registry().list(&filter).await?.registrations;
+    let mut registrations = api.registry().list(&filter).await?.registrations;
+    if api.deps().cluster_view.is_some() {
+        // The loopback address of another node's instance would reach an unrelated process.
+        let (_, local) = crate::usage::local_instances(&api).await?;
+        registrations
+            .retain(|it| local.iter().any(|own| own.app == it.app && own.instance == it.instance));
+    }
     let active =
         registrations.iter().filter(|instance| instance.health != InstanceHealth::Draining);
     // Prometheus cannot connect to the virtual address of a container.

@@ -67,7 +67,8 @@ pub(crate) async fn show(
     let printed = synod_correlate::trace_lines(api.logs(), &trace).await.map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("failed to read the logs: {error}"))
     })?;
-    Ok(TelemetryJson(TelemetryResult { data: TraceDetails { trace, logs, printed }, retained }))
+    let data = TraceDetails { trace, logs, printed, missing_nodes: api.missing_nodes().await };
+    Ok(TelemetryJson(TelemetryResult { data, retained }))
 }
 
 pub(crate) async fn logs(

@@ -1,7 +1,7 @@
 //! Request counts of services and resource usage of their instances.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use axum::extract::State;
 use synod_agent::InstanceUsage;
@@ -10,6 +10,7 @@ use synod_jobs::{AppReadError, InstanceReport};
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats, TrafficTotals};
 use synod_rest::{Json, Problem, ProblemKind, QueryParams};
 use synod_spec::Resources;
+use synod_view::ClusterCounters;
 
 use crate::api::AdminApi;
 
@@ -17,20 +18,38 @@ pub(crate) async fn usage(
     State(api): State<AdminApi>,
     QueryParams(query): QueryParams<UsageParams>,
 ) -> Result<Json<UsageSnapshot>, Problem> {
-    Ok(Json(read(&api, query.app.as_deref(), &api.request_stats()).await?))
+    Ok(Json(read(&api, query.app.as_deref()).await?.0))
 }
 
-/// Returns the usage of all services, or only those of one app.
+/// Returns the time of the sample, and the counters of this machine or of its cluster.
+async fn sample(api: &AdminApi) -> Result<(SystemTime, ClusterCounters), Problem> {
+    if let Some(view) = &api.deps().cluster_view {
+        let counters = view.counters().await;
+        return Ok((counters.traffic.updated_at, counters));
+    }
+    let traffic = api.request_stats();
+    let (sampled_at, instances) = local_instances(api).await?;
+    let sampled_at = SystemTime::now().checked_sub(sampled_at.elapsed()).unwrap_or(UNIX_EPOCH);
+    Ok((sampled_at, ClusterCounters { traffic, instances, missing: BTreeMap::new() }))
+}
+
+pub(crate) async fn local_instances(
+    api: &AdminApi,
+) -> Result<(Instant, Vec<InstanceUsage>), Problem> {
+    let reader = api.usage_reader().clone();
+    let read = tokio::task::spawn_blocking(move || reader.read()).await;
+    read.map_err(std::io::Error::other).flatten().map_err(|error| {
+        Problem::new(ProblemKind::Internal, format!("failed to read instance usage: {error}"))
+    })
+}
+
+/// Returns the usage of all services, or only those of one app, and the counts by route.
 pub(crate) async fn read(
     api: &AdminApi,
     app_filter: Option<&str>,
-    traffic: &TrafficTotals,
-) -> Result<UsageSnapshot, Problem> {
-    let reader = api.usage_reader().clone();
-    let read = tokio::task::spawn_blocking(move || reader.read()).await;
-    let (sampled_at, running) = read.map_err(std::io::Error::other).flatten().map_err(|error| {
-        Problem::new(ProblemKind::Internal, format!("failed to read instance usage: {error}"))
-    })?;
+) -> Result<(UsageSnapshot, TrafficTotals), Problem> {
+    let (sampled_at, ClusterCounters { traffic, instances: running, missing }) =
+        sample(api).await?;
     let running: BTreeMap<_, _> =
         running.iter().map(|entry| ((&*entry.app, &*entry.instance), entry)).collect();
     let mut services = Vec::new();
@@ -71,14 +90,14 @@ pub(crate) async fn read(
             });
         }
     }
-    Ok(UsageSnapshot {
-        at_ms: since_epoch_ms(
-            SystemTime::now().checked_sub(sampled_at.elapsed()).unwrap_or(UNIX_EPOCH),
-        ),
+    let snapshot = UsageSnapshot {
+        at_ms: since_epoch_ms(sampled_at),
         counted_ms: since_epoch_ms(traffic.updated_at),
         latency_bounds_us: LATENCY_BOUNDS_US.to_vec(),
         services,
-    })
+        missing_nodes: missing,
+    };
+    Ok((snapshot, traffic))
 }
 
 fn instance_usage(
@@ -90,7 +109,8 @@ fn instance_usage(
     let started = report.status.as_ref().filter(|status| status.started_ms.is_some());
     InstanceUsageReport {
         instance: report.instance.id.clone(),
-        ready: report.status.as_ref().is_some_and(|status| status.ready),
+        ready: report.status.as_ref().is_some_and(|status| status.ready)
+            && !report.instance.waits_for_node(),
         restarts: report.instance.restarts,
         cpu_us: usage.map(|usage| micros(usage.cpu)),
         memory_bytes: usage.map(|usage| usage.memory_bytes),

@@ -58,6 +58,11 @@ const ROLES: &[(&str, UserRole, UserRole)] = &[
     ("/v1/traces/**", Viewer, Admin),
     ("/v1/usage", Viewer, Admin),
     ("/v1/version", Viewer, Admin),
+    ("/v1/view/checks", Viewer, Admin),
+    ("/v1/view/console", Viewer, Operator),
+    ("/v1/view/exec/*", Operator, Operator),
+    ("/v1/view/logs", Viewer, Viewer),
+    ("/v1/view/variables/*", Operator, Operator),
 ];
 
 /// Checks a request. `path` is not decoded or normalized, and the router matches the same text.

@@ -17,7 +17,6 @@ use synod_console::{
 use synod_datadir::DataDir;
 use synod_diagnose::stalled;
 use synod_diagnose::why::{diagnose_all, diagnose_trace};
-use synod_logs::LogReader;
 use synod_serve::{ConnectionLimit, FrontListener, FrontServer};
 use synod_store::Cluster;
 use synod_task::Tasks;
@@ -76,7 +75,7 @@ fn bind(port: u16) -> io::Result<Vec<FrontListener>> {
 
 /// Returns a callback that runs `synod why` against this daemon.
 pub(crate) fn diagnosis_callback(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
-    let (client, reader) = (AdminClient::new(&data_dir.socket()), LogReader::new(data_dir.path()));
+    let (client, reader) = (AdminClient::new(&data_dir.socket()), data_dir.log_reader(|_| {}));
     let data_dir = data_dir.clone();
     Arc::new(move |trace| {
         let data_dir = data_dir.clone();

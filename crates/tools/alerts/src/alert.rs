@@ -13,6 +13,7 @@ pub enum AlertKind {
     SagaStuck,
     Certificate,
     DiskFull,
+    NodeLost,
     Test,
 }
 
@@ -27,6 +28,7 @@ impl AlertKind {
             Self::SagaStuck => "SynodSagaStuck",
             Self::Certificate => "SynodCertificate",
             Self::DiskFull => "SynodDiskFull",
+            Self::NodeLost => "SynodNodeLost",
             Self::Test => "SynodTest",
         }
     }
@@ -37,13 +39,14 @@ impl AlertKind {
             Self::SubscriptionBlocked => Some("subscription"),
             Self::Certificate => Some("host"),
             Self::DiskFull => Some("path"),
+            Self::NodeLost => Some("node"),
             Self::SagaStuck | Self::Test => None,
         }
     }
 
     fn severity(self) -> &'static str {
         match self {
-            Self::CrashLoop | Self::ErrorRate | Self::DiskFull => "critical",
+            Self::CrashLoop | Self::ErrorRate | Self::DiskFull | Self::NodeLost => "critical",
             Self::SubscriptionBlocked | Self::SagaStuck | Self::Certificate => "warning",
             Self::Test => "info",
         }
@@ -55,7 +58,7 @@ impl AlertKind {
 pub struct AlertId {
     pub kind: AlertKind,
     pub app: Option<String>,
-    /// The service, subscription, host or mount point.
+    /// The service, subscription, host, node or mount point.
     pub subject: Option<String>,
 }
 

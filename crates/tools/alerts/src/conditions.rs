@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use synod_api::{TimelineParams, UsageParams};
+use synod_api::{NodeCheckParams, TimelineParams, UsageParams};
 use synod_client::AdminClient;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
-use synod_diagnose::{disks, stalled};
+use synod_diagnose::{disks, stalled, why};
 use synod_diagnosis::DiskFacts;
 use synod_jobs::ServiceStatus;
 use synod_placement::ServiceState;
@@ -35,6 +35,7 @@ const APP_KINDS: [AlertKind; 4] = [
 pub(crate) struct Conditions {
     client: AdminClient,
     data_dir: PathBuf,
+    is_cluster: bool,
     delay: Duration,
     crash_window: Duration,
     error_window: Duration,
@@ -50,6 +51,7 @@ impl Conditions {
         Self {
             client: data_dir.client(),
             data_dir: data_dir.path().to_owned(),
+            is_cluster: data_dir.has_cluster_view(),
             delay,
             crash_window: delay * 10,
             error_window: delay * WINDOW_DELAYS,
@@ -75,7 +77,20 @@ impl Conditions {
         }
         check(&mut found, AlertKind::ErrorRate, None, self.high_error_rates(now)).await;
         check(&mut found, AlertKind::DiskFull, None, self.full_disks()).await;
+        if self.is_cluster {
+            check(&mut found, AlertKind::NodeLost, None, self.lost_nodes()).await;
+        }
         found
+    }
+
+    async fn lost_nodes(&self) -> Result<Vec<Alert>> {
+        let alerts = self.client.list_nodes().await?.nodes.into_iter().filter_map(|node| {
+            let cause = why::lost_node(&node)?;
+            let id =
+                AlertId { kind: AlertKind::NodeLost, app: None, subject: Some(node.record.name) };
+            Some(Alert::from_cause(id, &cause))
+        });
+        Ok(alerts.collect())
     }
 
     async fn crash_loops(&mut self, app: &str) -> Result<Vec<Alert>> {
@@ -168,19 +183,27 @@ impl Conditions {
         Ok(alerts.collect())
     }
 
-    async fn full_disks(&mut self) -> Result<Vec<Alert>> {
+    async fn disks(&mut self) -> Result<Vec<DiskFacts>> {
+        if self.is_cluster {
+            let checks = self.client.check_nodes(&NodeCheckParams { ports: false }).await?;
+            return Ok(disks::of_nodes(&checks));
+        }
         let mut dirs = vec![(self.data_dir.clone(), "the daemon".to_owned())];
         dirs.extend(self.write_dirs.values().flatten().cloned());
         let start = || tokio::task::spawn_blocking(|| disks::group_by_disk(dirs));
         let result = self.disk_check.get_or_insert_with(start).await;
         self.disk_check = None;
+        Ok(result?)
+    }
+
+    async fn full_disks(&mut self) -> Result<Vec<Alert>> {
         let alert = |DiskFacts { path, free, size, services }| {
             let summary = format!("{path} has {} MiB free of {}", free >> 20, size >> 20);
             let description = format!("Written by {}\nFix: free disk space", services.join(", "));
             let id = AlertId { kind: AlertKind::DiskFull, app: None, subject: Some(path) };
             Alert::new(id, summary, description)
         };
-        Ok(result?.into_iter().filter(disks::is_nearly_full).map(alert).collect())
+        Ok(self.disks().await?.into_iter().filter(disks::is_nearly_full).map(alert).collect())
     }
 }
 

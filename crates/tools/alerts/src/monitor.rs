@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use synod_base::Backoff;
 use synod_datadir::DataDir;
 use synod_diagnose::why::diagnose_app;
-use synod_logs::LogReader;
 use synod_sys::clock::now_ms;
 use synod_task::BoxFuture;
 use synod_telemetry::{Telemetry, TimelineEvent};
@@ -112,7 +111,7 @@ impl AlertMonitor {
     async fn diagnose(&self, id: &AlertId) -> Option<String> {
         let (app, service) = (id.app.clone()?, id.service()?.to_owned());
         let client = self.data_dir.client();
-        let reader = LogReader::new(self.data_dir.path());
+        let reader = self.data_dir.log_reader(|_| {});
         let causes = async move {
             timeout(DIAGNOSIS_TIMEOUT, diagnose_app(&client, &reader, &app, Some(&service))).await
         };

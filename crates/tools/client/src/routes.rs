@@ -16,6 +16,7 @@ mod sagas;
 mod secrets;
 mod subscriptions;
 mod telemetry;
+mod view;
 
 use std::pin::Pin;
 

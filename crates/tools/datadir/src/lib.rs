@@ -1,6 +1,7 @@
 //! The layout of a data directory, and the store that it uses.
 
 pub mod access;
+mod cluster_view;
 pub mod credentials;
 mod data_dir;
 mod external_store;

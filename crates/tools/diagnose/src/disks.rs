@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use synod_api::NodeChecks;
 use synod_diagnosis::DiskFacts;
 use synod_spec::{Service, TemplateSegment};
 
@@ -42,6 +43,16 @@ pub fn group_by_disk(write_dirs: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
         disk.services.push(service);
     }
     disks.into_values().collect()
+}
+
+/// Returns the disk of each node's data directory.
+#[must_use]
+pub fn of_nodes(checks: &NodeChecks) -> Vec<DiskFacts> {
+    let disks = checks.nodes.iter().filter_map(|(node, facts)| {
+        let ((free, size), path) = (facts.disk?, format!("the data directory of {node}"));
+        Some(DiskFacts { path, free, size, services: vec![format!("node {node}")] })
+    });
+    disks.collect()
 }
 
 /// Returns the topmost ancestor of `path` on the same device.

@@ -6,6 +6,7 @@ pub mod containers;
 pub mod disk;
 pub mod gateway;
 mod maintenance;
+pub mod nodes;
 pub mod pbft;
 mod poll;
 pub mod secrets;

@@ -4,6 +4,7 @@ mod facts;
 mod failed_requests;
 mod history;
 mod log_text;
+mod nodes;
 mod policies;
 mod ports;
 mod request;
@@ -20,6 +21,7 @@ use synod_logs::LogReader;
 
 use crate::stalled;
 pub use facts::diagnose_offline;
+pub use nodes::lost_node;
 pub use trace::diagnose_trace;
 pub use work::diagnose_work;
 
@@ -36,6 +38,9 @@ pub async fn diagnose_all(
     for status in apps {
         causes.extend(policies::unavailable(client, &status.app).await?);
         causes.extend(stalled::causes(client, &status.app, None).await);
+    }
+    if reader.covers_cluster() {
+        causes.splice(..0, nodes::causes(client).await?);
     }
     Ok(causes)
 }

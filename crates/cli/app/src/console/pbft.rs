@@ -1,7 +1,5 @@
 //! `synod console --roster`: serves the console of a PBFT store, which has no daemon.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -14,19 +12,12 @@ use synod_serve::ConnectionMetrics;
 use synod_task::Tasks;
 use synod_term::Exit;
 
-use super::{ConsoleArgs, print_link, user_name};
+use super::{ConsoleArgs, grant_directory, print_link, user_name};
 
 /// Serves the page until Ctrl-C. The link and the browser session expire when the command exits.
 pub(super) async fn run(session: &CliSession, args: &ConsoleArgs, roster: &Path) -> Result<Exit> {
     let (epochs, mut interrupts, tasks) = (read_roster(roster)?, Interrupts::new()?, Tasks::new());
-    let directory = tempfile::Builder::new()
-        .prefix("synod-console-")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir()
-        .context(
-            "failed to create a temporary directory for the console; set TMPDIR to a writable \
-             directory",
-        )?;
+    let directory = grant_directory()?;
     let write_error = || format!("cannot write to {}", directory.path().display());
     let console = QuorumConsole::open(epochs, directory.path()).with_context(write_error)?;
     let (listener, port) = listen_anywhere(console.front(&tasks))?;

@@ -23,6 +23,25 @@ pub(crate) fn instance_table(
     build_table(rows, name, |_| true).render(terminal, width)
 }
 
+/// Like [`instance_table`], with a last column for the node. Long reasons never displace it.
+pub(crate) fn instance_table_with_nodes(
+    rows: &[InstanceRow],
+    terminal: &Terminal,
+    width: usize,
+) -> Vec<String> {
+    let nodes = rows.iter().map(|row| row.node.clone().unwrap_or_else(|| "-".into()));
+    let cells: Vec<_> = [terminal.paint(Tone::Dim, "NODE")].into_iter().chain(nodes).collect();
+    let column_width = 2 + cells.iter().map(|cell| display_width(cell)).max().unwrap_or(0);
+    let mut lines = instance_table(rows, terminal, width.saturating_sub(column_width));
+    // An indented line continues the row above it.
+    let row_lines: Vec<_> = lines.iter_mut().filter(|line| !line.starts_with(' ')).collect();
+    let start = 2 + row_lines.iter().map(|line| display_width(line)).max().unwrap_or(0);
+    for (line, cell) in row_lines.into_iter().zip(cells) {
+        *line += &(" ".repeat(start - display_width(line)) + &cell);
+    }
+    lines
+}
+
 /// Renders the live table of one app. Hides columns to leave space for links and reasons even
 /// before there are any, so that the layout stays stable.
 pub(crate) fn live_table<'a>(

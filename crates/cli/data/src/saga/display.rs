@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use synod_cli_session::CliSession;
 use synod_cli_session::log_lines::format_line;
 use synod_correlate::printable;
-use synod_logs::{LogLine, LogQuery, LogReader};
+use synod_logs::{LogLine, LogQuery};
 use synod_sagas::{SagaView, StepProgress, StepView};
 use synod_term::{Table, TableCell, Terminal, Tone, format_time_ms};
 
@@ -128,7 +128,7 @@ fn step_table(saga: &SagaView, terminal: &Terminal) -> Table<6> {
 
 /// Returns the log lines that mention the saga.
 async fn related_logs(saga: &SagaView, session: &CliSession, app: &str) -> Result<Vec<String>> {
-    let reader = LogReader::new(session.data_dir.path());
+    let reader = session.log_reader();
     let query = LogQuery { since_ms: Some(saga.started_ms), ..LogQuery::new(app) };
     let mut lines = reader.query(query).context("failed to read the logs")?;
     let end_ms = saga.ended_ms.map_or(u64::MAX, |ended_ms| ended_ms + LOG_GRACE_MS);

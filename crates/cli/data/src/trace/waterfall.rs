@@ -25,7 +25,7 @@ pub fn render_json(details: Value, terminal: &Terminal) -> Result<String> {
 }
 
 fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<String> {
-    let TraceDetails { trace: Trace { trace_id, spans, is_cut, .. }, logs, printed } = details;
+    let TraceDetails { trace: Trace { trace_id, spans, is_cut, .. }, logs, printed, .. } = details;
     let start_us = spans.iter().map(|span| span.start_us).min().unwrap_or(0);
     let end_us = spans.iter().map(Span::end_us).max().unwrap_or(0);
     let length_us = end_us.saturating_sub(start_us);

@@ -167,8 +167,8 @@ fn is_routine(event: &TimelineEvent) -> bool {
 fn tone(event: &TimelineEvent) -> &'static str {
     match &*event.kind {
         _ if is_routine(event) => "idle",
-        "alarm" | "alert" | "alert-unsent" | "exited" => "bad",
-        "alarm-over" | "alert-over" => "good",
+        "alarm" | "alert" | "alert-unsent" | "exited" | "node-lost" => "bad",
+        "alarm-over" | "alert-over" | "node-live" => "good",
         "leader" | "members" | "started" => "idle",
         _ => "change",
     }

@@ -62,7 +62,11 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     frame.require_running_app()?;
     let routes = GatewayRoutes::read(&console.deps.store, &console.deps.node).await?;
     let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
-    let (port, totals) = (console.deps.gateway_port, console.deps.data_plane.traffic());
+    let port = console.deps.gateway_port;
+    let totals = match &console.deps.cluster_view {
+        Some(view) => view.counters().await.traffic,
+        None => console.deps.data_plane.traffic(),
+    };
     let explainer = RouteExplainer {
         config: &routes.config,
         loopback_port: port,

@@ -33,7 +33,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     frame.is_live = false;
     let query = log_stream::query(&frame)?;
     let mut services = super::traces::services(&frame);
-    services.extend(console.logs.services()?.remove(&frame.app).unwrap_or_default());
+    services.extend(console.logs.all_services().await?.remove(&frame.app).unwrap_or_default());
     let extra_filters = [
         (query.instance.map(|id| format!("instance {id}")), "instance"),
         (

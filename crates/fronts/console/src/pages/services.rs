@@ -251,8 +251,10 @@ async fn instances(
     service_filter: Option<&str>,
 ) -> Result<Vec<InstanceRow>, PageError> {
     let usages = console.deps.usages.clone();
-    let running =
-        tokio::task::spawn_blocking(move || usages.read()).await?.map(|(_, running)| running);
+    let running = match &console.deps.cluster_view {
+        Some(view) => Ok(view.counters().await.instances),
+        None => tokio::task::spawn_blocking(move || usages.read()).await?.map(|(_, all)| all),
+    };
     let running = running.unwrap_or_default().into_iter().filter(|usage| usage.app == status.app);
     let memory: HashMap<_, _> =
         running.map(|usage| (usage.instance, usage.usage.memory_bytes)).collect();
@@ -261,9 +263,14 @@ async fn instances(
     });
     let all =
         services.flat_map(|service| service.instances.iter().map(move |report| (service, report)));
-    Ok(all
+    let mut rows: Vec<_> = all
         .map(|(service, report)| InstanceRow::new(service, report, memory.get(&report.instance.id)))
-        .collect())
+        .collect();
+    if console.deps.cluster_view.is_some() {
+        // The browser cannot reach a node's loopback address.
+        rows.iter_mut().flat_map(|row| &mut row.ports).for_each(|port| port.url = None);
+    }
+    Ok(rows)
 }
 
 impl InstanceRow {

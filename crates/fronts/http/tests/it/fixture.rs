@@ -76,6 +76,7 @@ impl ApiFixture {
         let control = ControlKeyspace::new(shared_store.clone());
         let secrets = SecretStore::new(control.clone(), dir.path());
         let deps = AdminDependencies {
+            cluster_view: None,
             certificates: Certificates::new(control.clone(), secrets.clone(), Default::default()),
             deployer: Deployer::new(control, secrets),
             store: shared_store.clone(),

@@ -29,6 +29,7 @@ use synod_serve::FrontListener;
 use synod_sys::clock::now_ms;
 use synod_task::TaskKind;
 use synod_telemetry::Telemetry;
+use synod_view::ClusterView;
 
 use super::admin_listeners::admin_servers;
 use super::node::NodeComponents;
@@ -110,7 +111,10 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     let sampler =
         measurements::run(Arc::clone(view), usage_reader.clone(), sink.clone(), tasks.clone());
     tasks.spawn(TaskKind::long_running("measurements").graceful(), sampler);
+    let cluster_view =
+        store_handle.peers.as_ref().map(|peers| ClusterView::new(local.local_node(context, peers)));
     let console_deps = synod_console::ConsoleDeps {
+        cluster_view: cluster_view.clone(),
         deployer: deployer.clone(),
         data_dir: data_dir.path().to_owned(),
         node: node.clone(),
@@ -158,6 +162,13 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
             member_authority: authority_file(ServerMember::new(data_dir)?.data_dir()),
         }));
     }
+    let mut logs = LogReader::new(data_dir.path());
+    if let Some(cluster_view) = &cluster_view {
+        logs = cluster_view.log_reader();
+        extra_routes = extra_routes.merge(cluster_view.routes());
+        let record = timeline::nodes::run(Arc::clone(store), telemetry.clone());
+        tasks.spawn(TaskKind::long_running("timeline-of-nodes"), record);
+    }
     // Apps do not need the console, so its failure is not fatal.
     let console = Console::open(console_deps, front_tasks.clone()).map_err(anyhow::Error::from);
     match console.and_then(|console| Ok((console::listen(&console, data_dir)?, console))) {
@@ -177,7 +188,8 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         subscriptions,
         sagas,
         registry: Registry::new(Arc::clone(store)),
-        logs: LogReader::new(data_dir.path()),
+        logs,
+        cluster_view,
         telemetry: telemetry.clone(),
         environments: environments.clone(),
         addresses: AddressStore::for_node(Arc::clone(store), node),

@@ -7,7 +7,7 @@ use synod_diagnosis::{Cause, Reason};
 pub fn full(data_dir: &DataDir) -> Option<Cause> {
     let needed =
         u64::from(synod_member::MemberOptions::new(data_dir.store()).replica.segment_bytes);
-    let space = synod_sys::file::disk_space(data_dir.path())?;
+    let space = synod_sys::file::disk_space(data_dir.path()).filter(|_| !data_dir.is_remote())?;
     if space.free >= needed || matches!(StoreChoice::load(data_dir), Ok(StoreChoice::External(_))) {
         return None;
     }

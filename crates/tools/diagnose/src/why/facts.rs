@@ -11,7 +11,7 @@ use synod_client::AdminClient;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
 use synod_diagnosis::{Cause, ServiceFacts, SystemFacts, diagnose_services, taken_port};
-use synod_jobs::{AppStatus, ServiceStatus};
+use synod_jobs::{AppStatus, InstanceReport, ServiceStatus};
 use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
 use synod_placement::{JobSummary, Phase, ServiceState};
@@ -37,7 +37,13 @@ pub(super) async fn collect(
 ) -> Result<SystemFacts> {
     let health = client.show_health().await?;
     let rejected = health.rejected.into_iter().map(|item| (item.object, item.reason)).collect();
-    let mut facts = SystemFacts { rejected, ..SystemFacts::default() };
+    let is_cluster = reader.covers_cluster();
+    let mut facts = SystemFacts { rejected, is_cluster, ..SystemFacts::default() };
+    // Process ids, ports and paths have a meaning only on their own machine.
+    let is_local = |report: &InstanceReport| {
+        !is_cluster
+            || !client.is_remote() && report.instance.node.as_ref() == Some(&health.info.node)
+    };
     let mut write_dirs: Vec<(PathBuf, String)> = Vec::new();
     for app in apps {
         let history = AppHistory::fetch(client, app).await;
@@ -47,7 +53,7 @@ pub(super) async fn collect(
         let services = services.unwrap_or_default();
         for status in &app.services {
             let lines = recent_lines(client, reader, &app.app, &status.name).await?;
-            let mut service = service_facts(status, &addresses, &lines)?;
+            let mut service = service_facts(status, &addresses, &lines, &is_local)?;
             history.apply_to(&mut service, &lines)?;
             if let Some(applied) = services.get(&status.name) {
                 service.callees = referenced_services(applied, services.keys());
@@ -56,7 +62,14 @@ pub(super) async fn collect(
             }
             facts.services.push(service);
         }
-        write_dirs.extend(services.values().map(|service| disks::write_dir(&app.app, service)));
+        let is_here = |service: &&ServiceSpec| {
+            let statuses = app.services.iter().filter(|status| status.name == service.name);
+            !is_cluster
+                || !service.is_relocated() && statuses.flat_map(|it| &it.instances).any(is_local)
+        };
+        write_dirs.extend(
+            services.values().filter(is_here).map(|service| disks::write_dir(&app.app, service)),
+        );
     }
     facts.disks = disks::group_by_disk(write_dirs);
     Ok(facts)
@@ -104,16 +117,15 @@ fn service_facts(
     status: &ServiceStatus,
     addresses: &ServiceUrls,
     lines: &[LogLine],
+    is_local: &dyn Fn(&InstanceReport) -> bool,
 ) -> Result<ServiceFacts> {
     let service_addresses = addresses.get(&status.name).into_iter().flat_map(BTreeMap::values);
     let service_addresses =
         service_addresses.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest));
     let mut addresses: Vec<String> = service_addresses.map(str::to_owned).collect();
     let reports = status.instances.iter().filter_map(|report| report.status.as_ref());
-    for port in reports
-        .clone()
-        .filter(|status| !status.has_private_ports)
-        .flat_map(|status| status.ports.values())
+    for port in
+        reports.filter(|status| !status.has_private_ports).flat_map(|status| status.ports.values())
     {
         addresses.push(format!("127.0.0.1:{port}"));
     }
@@ -126,8 +138,9 @@ fn service_facts(
         lines.iter().filter(|line| running.contains(&*line.instance) && line.at_us >= since_us);
     let recent_output: Vec<_> = recent_output.map(line_text).collect();
     let failure_output = last_run(lines, |id| !running.contains(id));
-    let unready = status.instances.iter().filter_map(|report| report.status.as_ref());
-    let unready = unready.filter(|status| !status.ready && !status.ports.is_empty());
+    let local = status.instances.iter().filter(|report| is_local(report));
+    let local = local.filter_map(|report| report.status.as_ref());
+    let unready = local.clone().filter(|status| !status.ready && !status.ports.is_empty());
     let unexpected_ports = unready.filter_map(|status| {
         let listened = synod_sys::port::listening_ports(status.pid?);
         let uses_assigned_port =
@@ -136,8 +149,8 @@ fn service_facts(
     });
     let port = taken_port(&failure_output).or_else(|| taken_port(&recent_output));
     // A process of the host cannot hold a private port.
-    let port = port.filter(|_| status.image.is_none());
-    let live = reports.clone().filter(|status| status.phase == Phase::Running);
+    let port = port.filter(|_| status.image.is_none() && status.instances.iter().all(is_local));
+    let live = local.clone().filter(|status| status.phase == Phase::Running);
     let suspended_pid = live.filter_map(|status| status.pid).find_map(suspended_process);
     let instances = status.instances.iter();
     Ok(ServiceFacts {
@@ -151,7 +164,7 @@ fn service_facts(
             .collect(),
         addresses,
         unexpected_ports: unexpected_ports.flatten().collect(),
-        loopback_only_port: reports.filter_map(ports::loopback_only_port).min(),
+        loopback_only_port: local.filter_map(ports::loopback_only_port).min(),
         clashing_variable: None,
         memory_limit: status.resources.memory,
         failure_output,

@@ -1,0 +1,25 @@
+//! Logs, counters, checks and commands across a cluster's nodes.
+//!
+//! Printed logs and live counters stay on their node. Each [`LocalNode`] serves them under
+//! `/v1/local`. A server's [`ClusterView`] merges them for its own fronts, and for the command line
+//! under `/v1/view`. Results name the nodes that did not respond.
+
+mod checks;
+mod cluster;
+mod counters;
+mod exec;
+mod local;
+mod logs;
+
+pub use cluster::{ClusterView, NodeResponses};
+pub use counters::ClusterCounters;
+pub use exec::{
+    EXEC_PROTOCOL, ExecFrame, ExecStart, ExecTarget, INPUT_WINDOW, describe_spawn_error,
+};
+pub use local::LocalNode;
+
+use synod_rest::{Problem, ProblemKind};
+
+fn internal(error: impl std::fmt::Display) -> Problem {
+    Problem::new(ProblemKind::Internal, error.to_string())
+}
