@@ -27,6 +27,8 @@ const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct GatewayStore {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
+    /// Set in a cluster, where the gateway must be able to connect without servers.
+    pub(crate) fixed_status: Option<MemberStatus>,
     pub(crate) node: String,
     pub(crate) credentials: Arc<CredentialSync>,
     pub(crate) tasks: Tasks,
@@ -136,7 +138,10 @@ impl Store for GatewayStore {
 impl Cluster for GatewayStore {
     /// A native client checks its connection with this call.
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
-        self.cluster.status()
+        match &self.fixed_status {
+            Some(status) => Box::pin(async { Ok(status.clone()) }),
+            None => self.cluster.status(),
+        }
     }
 
     fn runs_pbft(&self) -> bool {

@@ -5,9 +5,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_registry::{InstanceHealth, RegisteredPort, Registration, RegistryFilter};
+use synod_registry::{
+    Error as RegistryError, InstanceHealth, RegisteredPort, Registration, RegistryFilter,
+};
 use synod_spec::Kind;
-use synod_store::LeaseId;
+use synod_store::{Error as StoreError, LeaseId};
 use synod_sys::clock::now_ms;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -85,9 +87,16 @@ impl RegistryEntry {
         }
         let health = if ready { InstanceHealth::Passing } else { InstanceHealth::Failing };
         let desired = (self.context.lease.id(), health, registration.address);
-        if self.registered == Some(desired)
-            || self.retry_at.is_some_and(|retry_at| retry_at > Instant::now())
-        {
+        if self.registered == Some(desired) {
+            self.retry_at = None;
+            return;
+        }
+        if self.retry_at.is_some_and(|retry_at| retry_at > Instant::now()) {
+            return;
+        }
+        // Without servers, a write would block the instance's task, and be outdated on arrival.
+        if (!ready || self.retry_at.is_some()) && self.context.is_cut_off().await {
+            self.retry_at = Some(Instant::now() + STORE_RETRY_DELAY);
             return;
         }
         registration.health = health;
@@ -107,6 +116,9 @@ impl RegistryEntry {
             }
             Err(error) => {
                 tracing::warn!(%error, instance = registration.instance, "failed to register the instance");
+                if matches!(error, RegistryError::Store(StoreError::Unknown { .. })) {
+                    (self.registered, self.may_be_registered) = (None, true);
+                }
                 self.retry_at = Some(Instant::now() + STORE_RETRY_DELAY);
             }
         }
@@ -157,12 +169,22 @@ impl RegistryEntry {
             while let Err(error) =
                 self.context.registry.deregister(&key.app, &key.service, &key.instance).await
             {
+                // The instance was replaced while its node was away, and its entry has expired.
+                if self.context.quorum.is_some()
+                    && matches!(error, RegistryError::Store(StoreError::Denied { .. }))
+                {
+                    return;
+                }
                 tracing::warn!(%error, instance = key.instance, "failed to deregister the instance");
                 tokio::time::sleep(STORE_RETRY_DELAY).await;
             }
         };
         // After a timeout, the entry expires with the node's lease or is replaced at the next
         // start.
-        let _ = timeout(DEREGISTER_TIMEOUT, deregistered).await;
+        // A cluster's lease outlasts an outage of the servers, so its nodes keep trying.
+        match self.context.quorum {
+            Some(_) => deregistered.await,
+            None => drop(timeout(DEREGISTER_TIMEOUT, deregistered).await),
+        }
     }
 }

@@ -46,7 +46,7 @@ impl InstanceTask {
                 tracing::info!(instance = self.id, "instance adopted");
                 kill_stale_probes(&record).await;
                 entry.restore_address().await;
-                self.run(*link, status, &record, entry, previous).await;
+                self.supervise((*link, status, record), entry, previous).await;
             }
             adoption => {
                 let exit = match adoption {
