@@ -3,6 +3,7 @@
 //! All instances are tracked, but an app has a table only while one of them has a private network.
 
 mod app_network;
+mod cluster_network;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,15 +12,18 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use synod_controller::RangeWatcher;
 use synod_jobs::AppRecord;
 use synod_netns::{INSTANCE_ADDRESSES, InstanceEntry, NetworkTable};
 use synod_placement::InstanceStatus;
 use synod_spec::Service;
+use synod_store::{Error as StoreError, SYNOD, Store};
 use tokio::sync::{Notify, watch};
 
 use crate::container::hostname;
 use crate::environment::AddressBook;
 use app_network::AppNetwork;
+use cluster_network::ClusterNetwork;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -29,6 +33,8 @@ pub(crate) struct Networks {
     /// The port of `$SYNOD_URL`.
     api_port: Option<u16>,
     state: Mutex<NetworksState>,
+    /// `None` outside a cluster. Locked after `state`.
+    cluster: Mutex<Option<ClusterNetwork>>,
     write_failed: Notify,
 }
 
@@ -54,18 +60,55 @@ impl Networks {
         addresses: watch::Receiver<Arc<AddressBook>>,
         api_port: Option<u16>,
     ) -> Self {
-        Self { data_dir, addresses, api_port, state: Mutex::default(), write_failed: Notify::new() }
+        Self {
+            data_dir,
+            addresses,
+            api_port,
+            state: Mutex::default(),
+            cluster: Mutex::default(),
+            write_failed: Notify::new(),
+        }
+    }
+
+    /// Loads the instances of the other nodes. The returned future follows them.
+    pub(crate) async fn watch_cluster(
+        self: Arc<Self>,
+        store: Arc<dyn Store>,
+        node: &str,
+    ) -> Result<impl Future<Output = ()> + use<>, StoreError> {
+        let mut watcher = RangeWatcher::new(store, SYNOD, ClusterNetwork::ranges());
+        let listing = watcher.try_next().await?;
+        self.cluster().insert(ClusterNetwork::new(node)).apply(&listing);
+        Ok(async move {
+            loop {
+                let update = watcher.next().await;
+                self.cluster().iter_mut().for_each(|cluster| cluster.apply(&update));
+                self.write_all();
+            }
+        })
+    }
+
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        self.cluster().is_some()
     }
 
     /// Returns an address that no instance has.
     pub(crate) fn allocate(&self) -> Option<Ipv4Addr> {
         let mut state = self.lock();
-        let used: BTreeSet<Ipv4Addr> =
+        let mut used: BTreeSet<Ipv4Addr> =
             state.apps.values().flat_map(AppNetwork::addresses).collect();
-        let last = state.last_address.or(used.last().copied());
+        let mut last = state.last_address.or(used.last().copied());
+        let share = self.cluster().as_ref().map(|cluster| {
+            used.extend(cluster.addresses());
+            // Shares change when a node joins, so the nodes also keep apart by chance.
+            last = last.or_else(random_address);
+            cluster.own_share()
+        });
+        let is_own = |address| share.as_ref().is_none_or(|is_own| is_own(address));
         let later = INSTANCE_ADDRESSES.filter(|address| Some(*address) > last);
-        state.last_address =
-            later.chain(INSTANCE_ADDRESSES).find(|address| !used.contains(address));
+        state.last_address = later
+            .chain(INSTANCE_ADDRESSES)
+            .find(|address| is_own(*address) && !used.contains(address));
         state.last_address
     }
 
@@ -112,11 +155,12 @@ impl Networks {
                 Ok(()) = addresses.changed() => {}
                 () = self.write_failed.notified() => tokio::time::sleep(RETRY_DELAY).await,
             }
-            self.lock()
-                .apps
-                .iter_mut()
-                .for_each(|(app, network)| self.write_or_retry(app, network));
+            self.write_all();
         }
+    }
+
+    fn write_all(&self) {
+        self.lock().apps.iter_mut().for_each(|(app, network)| self.write_or_retry(app, network));
     }
 
     fn write_or_retry(&self, app: &str, network: &mut AppNetwork) {
@@ -128,7 +172,10 @@ impl Networks {
 
     fn write(&self, app: &str, network: &mut AppNetwork) -> io::Result<()> {
         let Some(record) = &network.record else { return Ok(()) };
-        let table = network.table(&record.app, &self.addresses.borrow(), self.api_port);
+        let mut table = network.table(&record.app, &self.addresses.borrow(), self.api_port);
+        if let (Some(table), Some(cluster)) = (&mut table, &*self.cluster()) {
+            cluster.extend(table, &record.app, |id| network.instances.contains_key(id));
+        }
         if let Some(table) = table.filter(|table| network.written.as_ref() != Some(table)) {
             table.write(&self.data_dir, app)?;
             network.written = Some(table);
@@ -140,6 +187,15 @@ impl Networks {
     fn lock(&self) -> MutexGuard<'_, NetworksState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    fn cluster(&self) -> MutexGuard<'_, Option<ClusterNetwork>> {
+        self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn random_address() -> Option<Ipv4Addr> {
+    let random = u16::from_le_bytes(synod_sys::random::bytes().ok()?);
+    INSTANCE_ADDRESSES.cycle().nth(random.into())
 }
 
 impl NetworkMember {
