@@ -97,10 +97,16 @@ impl ConfigSnapshot {
 
     /// Returns the pools of the endpoints that `newer` lacks.
     pub(crate) fn removed_in(&self, newer: &Self) -> Vec<Arc<EndpointPool>> {
+        // Most updates leave the pools in their order, and then need no hashing.
+        let mut rest = self.pools().peekable();
+        for pool in newer.pools() {
+            rest.next_if(|old| Arc::ptr_eq(old, pool));
+        }
+        if rest.peek().is_none() {
+            return Vec::new();
+        }
         let retained: HashSet<_> = newer.pools().map(Arc::as_ptr).collect();
-        let mut removed: Vec<_> = self.pools().collect();
-        removed.retain(|pool| !retained.contains(&Arc::as_ptr(pool)));
-        removed.into_iter().cloned().collect()
+        rest.filter(|pool| !retained.contains(&Arc::as_ptr(pool))).cloned().collect()
     }
 
     fn pools(&self) -> impl Iterator<Item = &Arc<EndpointPool>> {
