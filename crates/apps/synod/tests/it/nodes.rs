@@ -1,5 +1,6 @@
 //! Clusters of several nodes on loopback.
 
+mod autonomy;
 mod traffic;
 
 use std::fs;
