@@ -144,6 +144,9 @@ impl InstanceReport {
     pub fn state_and_reason(&self, service: &ServiceStatus) -> (&'static str, Option<String>) {
         let can_finish = service.kind == Kind::Task || service.restart_when != RestartWhen::Always;
         let InstanceReport { instance, status } = self;
+        if instance.desired == Desired::Run && instance.waits_for_node() {
+            return ("waiting", Some(instance.wait_reasons.join("; ")));
+        }
         let Some(status) = status else {
             return match instance.desired {
                 Desired::Hold

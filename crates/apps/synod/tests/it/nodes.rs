@@ -1,6 +1,7 @@
 //! Clusters of several nodes on loopback.
 
 mod autonomy;
+mod placement;
 mod traffic;
 
 use std::fs;

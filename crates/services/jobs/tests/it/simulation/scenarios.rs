@@ -63,6 +63,8 @@ async fn replaces_dependents_while_data_waits_for_its_node() {
     sim.run(25).await;
     assert_eq!(sim.nodes_of("web"), ["n1", "n1", "n2"]);
     assert!(sim.reason("db").await.starts_with("its node n0 is not responding, and has its data"));
+    let status = &sim.cluster.wait_until(APP, |_| true).await.services[0];
+    assert_eq!(status.instances[0].state_and_reason(status).0, "waiting");
     sim.machine("n2").processes.clear();
     sim.run(10).await;
     assert_eq!((sim.summary("web").await.ready, sim.summary("db").await.ready), (3, 0));

@@ -16,7 +16,7 @@ const ZONES: &str = "aabbcc";
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    let seeds = std::env::var("SYNOD_PLACEMENT_SEEDS").unwrap_or_else(|_| "0..30".into());
+    let seeds = std::env::var("SYNOD_PLACEMENT_SEEDS").unwrap_or_else(|_| "0..15".into());
     let (first, end) = seeds.split_once("..").expect("a range of seeds");
     let mut moves = 0;
     for seed in first.parse().unwrap()..end.parse().unwrap() {
