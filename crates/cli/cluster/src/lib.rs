@@ -14,5 +14,6 @@ mod pbft_args;
 pub mod receipt;
 pub mod roster;
 pub mod server;
+pub mod setup;
 mod signers;
 pub mod snapshot;

@@ -3,7 +3,8 @@
 use anyhow::Error;
 use synod_cli_session::{CliSession, block_on};
 use synod_datadir::StoreChoice;
-use synod_diagnose::doctor::cluster::describe_lost_quorum;
+use synod_diagnose::doctor::cluster::{NO_QUORUM_REMEDY, describe_lost_quorum};
+use synod_enroll::ServerMember;
 use synod_operation::{Failure, FailureKind, kind_of};
 
 use crate::endpoint::EndpointArgs;
@@ -11,13 +12,26 @@ use crate::endpoint::EndpointArgs;
 /// Prepends the number of responding voters to `error`, if the daemon's store has no quorum.
 #[must_use]
 pub fn explain(session: &CliSession, error: Error) -> Error {
-    let is_embedded = || matches!(StoreChoice::load(&session.data_dir), Ok(StoreChoice::Embedded));
+    let is_embedded = || {
+        matches!(StoreChoice::load(&session.data_dir), Ok(StoreChoice::Embedded))
+            && !matches!(ServerMember::find(&session.data_dir), Ok(Some(_)))
+    };
     if kind_of(&error) != FailureKind::Unreachable || is_embedded() {
         return error;
     }
     match block_on(async { Ok(describe(session, &EndpointArgs::default()).await) }) {
-        Ok(Some(cause)) => with_cause(&cause, &error),
+        Ok(Some(cause)) => with_cause(&adapt_remedy(session, &cause), &error),
         Ok(None) | Err(_) => error,
+    }
+}
+
+/// Replaces the remedy on a server, whose member is not started by hand.
+pub(crate) fn adapt_remedy(session: &CliSession, cause: &str) -> String {
+    const REMEDY: &str = "Start the missing servers. If they are permanently lost, run `synod \
+                          snapshot save --with-key FILE` here, and restore the cluster from that file";
+    match ServerMember::find(&session.data_dir) {
+        Ok(Some(_)) => cause.replace(NO_QUORUM_REMEDY, REMEDY),
+        _ => cause.to_owned(),
     }
 }
 

@@ -108,7 +108,7 @@ async fn execute(session: &CliSession, args: &MemberArgs) -> Result<Exit> {
     if let MemberCommand::Readdress { moves } = &args.command {
         return readdress::run(session, moves, args.output);
     }
-    let client = args.endpoint.client(session)?;
+    let client = args.endpoint.member_client(session)?;
     let status = client.show_status().await?;
     if status.is_pbft() {
         check_pbft_command(session, &args.command)?;
@@ -119,6 +119,7 @@ async fn execute(session: &CliSession, args: &MemberArgs) -> Result<Exit> {
                 Ok(None) => lost_quorum::describe(session, &args.endpoint).await,
                 cause => cause.unwrap_or_default(),
             };
+            let cause = cause.map(|cause| lost_quorum::adapt_remedy(session, &cause));
             Err(cause.map(|cause| lost_quorum::with_cause(&cause, &error)).unwrap_or(error))
         }
         result => result,
@@ -291,7 +292,7 @@ async fn list(
             None => lost_quorum::describe(session, &args.endpoint).await,
             cause => cause,
         };
-        let cause = cause.as_deref().unwrap_or("no quorum");
+        let cause = lost_quorum::adapt_remedy(session, cause.as_deref().unwrap_or("no quorum"));
         session.terminal.error(&format!("{cause}\nshowing the local view of the contacted member"));
     }
     match args.output {

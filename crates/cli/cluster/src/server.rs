@@ -53,6 +53,10 @@ pub struct ServerArgs {
     #[arg(long, value_name = "ADDRESS")]
     listen_native: Option<String>,
 
+    /// Serve a server's daemon on this unix socket, and open no client port by default
+    #[arg(long, hide = true, value_name = "PATH")]
+    native_socket: Option<PathBuf>,
+
     /// The address on which to listen for other members [default: 127.0.0.1:2380; under PBFT, the
     /// roster's]
     #[arg(long, value_name = "ADDRESS")]
@@ -240,8 +244,8 @@ impl ServerArgs {
         let client_tls = self.client_tls();
         let is_raft = pbft_config.is_none();
         let parse = |text: Option<&str>| text.map_or(Ok(Vec::new()), ListenAddress::parse_all);
-        let mut listen_client =
-            parse(self.listen_client.as_deref().or(is_raft.then_some("127.0.0.1:2379")))?;
+        let default_client = (is_raft && self.native_socket.is_none()).then_some("127.0.0.1:2379");
+        let mut listen_client = parse(self.listen_client.as_deref().or(default_client))?;
         listen_client.iter_mut().for_each(|listen| listen.is_tls |= client_tls.is_some());
         let mut listen_native = parse(self.listen_native.as_deref().filter(|_| is_raft))?;
         listen_native.iter_mut().for_each(|listen| listen.is_tls |= client_tls.is_some());
@@ -278,6 +282,7 @@ impl ServerArgs {
             listen_peer,
             listen_metrics: parse(self.listen_metrics.as_deref())?,
             listen_native,
+            native_socket: self.native_socket.clone(),
             bootstrap_mode: start,
             client_tls,
             peer_tls: self.peer_tls(),

@@ -46,6 +46,7 @@ pub(crate) struct ClusterLink {
     endpoints: SharedEndpoints,
     security: RemoteSecurity,
     backoff_max: Duration,
+    failover_timeout: Option<Duration>,
     commands: UnboundedReceiver<LinkCommand>,
     multiplexer: Multiplexer,
     /// The current or most recent member. Holds the connection error until the first success.
@@ -77,6 +78,7 @@ impl ClusterLink {
             endpoints: options.endpoints.clone(),
             security: options.security.clone(),
             backoff_max: options.backoff_max,
+            failover_timeout: options.failover_timeout,
             commands,
             multiplexer: Multiplexer::new(options.timeout),
             peer,
@@ -169,8 +171,9 @@ impl ClusterLink {
         let (mut reader, writer) = tokio::io::split(stream);
         let outbox = FrameOutbox::default();
         let mut sending = pin!(outbox.run_writer(writer, IDLE_TIMEOUT));
-        let mut keepalive = MemberKeepalive::new(self.endpoints.clone());
-        let mut ticks = tokio::time::interval(PING_INTERVAL);
+        let mut keepalive = MemberKeepalive::new(self.endpoints.clone(), self.failover_timeout);
+        let ping_interval = self.failover_timeout.map_or(PING_INTERVAL, |timeout| timeout / 5);
+        let mut ticks = tokio::time::interval(ping_interval);
         outbox.put(|out| self.multiplexer.on_connected(out));
         loop {
             let (is_full, retry_at) = (outbox.is_full(), self.multiplexer.next_retry());
@@ -250,14 +253,21 @@ impl ClusterLink {
 /// Checks that the member is responsive and has a leader.
 struct MemberKeepalive {
     endpoints: SharedEndpoints,
+    failover_timeout: Option<Duration>,
     last_received: Instant,
     has_pinged: bool,
     leaderless_since: Option<Instant>,
 }
 
 impl MemberKeepalive {
-    fn new(endpoints: SharedEndpoints) -> Self {
-        Self { endpoints, last_received: Instant::now(), has_pinged: false, leaderless_since: None }
+    fn new(endpoints: SharedEndpoints, failover_timeout: Option<Duration>) -> Self {
+        Self {
+            endpoints,
+            failover_timeout,
+            last_received: Instant::now(),
+            has_pinged: false,
+            leaderless_since: None,
+        }
     }
 
     /// Evaluates the last ping and sends the next one.
@@ -267,17 +277,20 @@ impl MemberKeepalive {
         out: &mut Vec<u8>,
     ) -> Result<(), DisconnectReason> {
         let now = Instant::now();
+        let has_other_endpoints = self.endpoints.addresses().len() > 1;
+        let failover_timeout = self.failover_timeout.filter(|_| has_other_endpoints);
+        let idle_timeout = failover_timeout.unwrap_or(IDLE_TIMEOUT);
         match multiplexer.pong() {
             None if !self.has_pinged => {}
-            None if now.duration_since(self.last_received) < IDLE_TIMEOUT => return Ok(()),
+            None if now.duration_since(self.last_received) < idle_timeout => return Ok(()),
             None => {
-                return Err(DisconnectReason::Lost(format!("no response for {IDLE_TIMEOUT:?}")));
+                return Err(DisconnectReason::Lost(format!("no response for {idle_timeout:?}")));
             }
             Some(pong) if pong.has_leader => self.leaderless_since = None,
             Some(_) => {
                 let since = *self.leaderless_since.get_or_insert(now);
-                let has_other_endpoints = self.endpoints.addresses().len() > 1;
-                if has_other_endpoints && now.duration_since(since) >= LEADERLESS_TIMEOUT {
+                let timeout = failover_timeout.unwrap_or(LEADERLESS_TIMEOUT);
+                if has_other_endpoints && now.duration_since(since) >= timeout {
                     return Err(DisconnectReason::Lost("the member has no leader".into()));
                 }
             }

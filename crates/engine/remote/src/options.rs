@@ -24,6 +24,9 @@ pub struct RemoteOptions {
     pub timeout: Duration,
     /// The longest delay before all members are tried again.
     pub backoff_max: Duration,
+    /// The time after which a silent or leaderless member is left for another one, if the default of
+    /// about five seconds is too long.
+    pub failover_timeout: Option<Duration>,
     /// The parent of the connection and watch tasks.
     pub tasks: Tasks,
 }
@@ -36,6 +39,7 @@ impl RemoteOptions {
             security: RemoteSecurity::Plain,
             timeout: DEFAULT_TIMEOUT,
             backoff_max: BACKOFF_MAX,
+            failover_timeout: None,
             tasks: Tasks::new(),
         }
     }

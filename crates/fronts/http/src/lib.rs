@@ -21,9 +21,12 @@ mod apps;
 mod certificates;
 mod cluster;
 mod config;
+mod existing_data;
 mod explain;
+mod fleet;
 mod front;
 mod health;
+mod join;
 mod logs;
 mod metrics;
 #[cfg(test)]
@@ -43,4 +46,6 @@ mod usage;
 
 pub use api::{AdminApi, AdminDependencies, CONNECTIONS_MAX, GatewayControl};
 pub use cluster::ClusterApi;
+pub use fleet::{fleet_routes, local_data_routes};
+pub use join::admission_routes;
 pub use pending::change_notes;

@@ -10,8 +10,10 @@ use anyhow::{Context, Result};
 use synod_datadir::{
     DataDir, ExternalStore, LocalCluster, StoreChoice, StoreMembers, start_failure,
 };
+use synod_enroll::{NodeStore, ServerMember};
 use synod_member::{Member, MemberAnnouncement, OpenMemberError};
 use synod_operation::{Failure, FailureKind};
+use synod_peers::{NodeIdentity, Peers};
 use synod_store::{Cluster, Store};
 use synod_sys::file::{Durability, replace};
 use synod_task::Tasks;
@@ -30,6 +32,8 @@ pub struct StoreHandle {
     pub(crate) cluster: Arc<dyn Cluster>,
     /// This node's name in the store.
     pub node: String,
+    /// The other nodes, if this daemon belongs to a cluster.
+    pub peers: Option<Peers>,
     members: OwnedMembers,
 }
 
@@ -40,6 +44,8 @@ enum OwnedMembers {
     /// One member, in this process.
     Embedded(Box<Member>),
     None,
+    /// A server's member process, which keeps running without the daemon.
+    Server(ServerMember),
 }
 
 impl StoreHandle {
@@ -49,6 +55,10 @@ impl StoreHandle {
         daemon_options: &DaemonOptions,
         tasks: &Tasks,
     ) -> Result<Self> {
+        synod_enroll::init::resume(data_dir, NODE).await?;
+        if let Some(identity) = NodeIdentity::load(data_dir.path())? {
+            return Self::open_node(data_dir, identity, tasks).await;
+        }
         match StoreChoice::load(data_dir)? {
             StoreChoice::Embedded => Self::open_member(data_dir, daemon_options, tasks),
             StoreChoice::Members(size) => {
@@ -58,7 +68,9 @@ impl StoreHandle {
                 let connected = local.connect(tasks).await;
                 let members = OwnedMembers::Cluster(local, supervisors);
                 match connected {
-                    Ok((store, cluster)) => Ok(Self { store, cluster, node: NODE.into(), members }),
+                    Ok((store, cluster)) => {
+                        Ok(Self { store, cluster, node: NODE.into(), peers: None, members })
+                    }
                     Err(error) => {
                         members.stop().await;
                         Err(error)
@@ -71,9 +83,26 @@ impl StoreHandle {
                 let (store, cluster) = external.handles();
                 tracing::info!(store = %url, "using an external store");
                 member_tracker::start(data_dir, url, external, tasks).await;
-                Ok(Self { store, cluster, node: node_name(data_dir)?, members: OwnedMembers::None })
+                Ok(Self {
+                    store,
+                    cluster,
+                    node: node_name(data_dir)?,
+                    peers: None,
+                    members: OwnedMembers::None,
+                })
             }
         }
+    }
+
+    async fn open_node(data_dir: &DataDir, identity: NodeIdentity, tasks: &Tasks) -> Result<Self> {
+        let NodeStore { store, peers, member } = NodeStore::open(data_dir, identity, tasks).await?;
+        Ok(Self {
+            store: Arc::new(store.clone()),
+            cluster: Arc::new(store),
+            node: peers.name().to_owned(),
+            peers: Some(peers),
+            members: member.map_or(OwnedMembers::None, OwnedMembers::Server),
+        })
     }
 
     fn open_member(
@@ -95,6 +124,7 @@ impl StoreHandle {
             store,
             cluster,
             node: NODE.to_owned(),
+            peers: None,
             members: OwnedMembers::Embedded(Box::new(member)),
         })
     }
@@ -104,7 +134,9 @@ impl StoreHandle {
     pub(crate) async fn stopped(&self) -> String {
         match &self.members {
             OwnedMembers::Embedded(member) => member.stopped().await,
-            OwnedMembers::Cluster(..) | OwnedMembers::None => pending().await,
+            OwnedMembers::Cluster(..) | OwnedMembers::None | OwnedMembers::Server(_) => {
+                pending().await
+            }
         }
     }
 
@@ -113,6 +145,7 @@ impl StoreHandle {
         match &self.members {
             OwnedMembers::Cluster(local, _) => local.sockets(),
             OwnedMembers::Embedded(_) | OwnedMembers::None => Vec::new(),
+            OwnedMembers::Server(member) => vec![member.data_dir().socket()],
         }
     }
 
@@ -133,7 +166,7 @@ impl OwnedMembers {
                 }
             }
             Self::Embedded(member) => member.shutdown().await,
-            Self::None => {}
+            Self::None | Self::Server(_) => {}
         }
     }
 }

@@ -20,6 +20,8 @@ pub struct MemberConfig {
     pub listen_metrics: Vec<ListenAddress>,
     /// Listeners for the native protocol.
     pub listen_native: Vec<ListenAddress>,
+    /// A unix socket for the native protocol.
+    pub native_socket: Option<PathBuf>,
     pub advertise_client: Vec<String>,
     pub advertise_peer: Vec<String>,
     pub bootstrap_mode: BootstrapMode,

@@ -64,6 +64,8 @@ impl ServerFronts {
             ConnectionLimit::new(clients_max(files_max)),
             ConnectionLimit::new(PROBE_CONNECTIONS_MAX),
         );
+        let mut native = bind(&config.listen_native, listener_tls).await?;
+        native.extend(config.native_socket.as_deref().map(FrontListener::unix).transpose()?);
         let servers = [
             FrontServer::new(
                 "etcd",
@@ -77,12 +79,7 @@ impl ServerFronts {
                 &probe_limit,
                 port(false),
             ),
-            FrontServer::new(
-                "native",
-                bind(&config.listen_native, listener_tls).await?,
-                &client_limit,
-                NativePort(stage_receiver),
-            ),
+            FrontServer::new("native", native, &client_limit, NativePort(stage_receiver)),
         ];
         let metrics = ConnectionMetrics::default();
         servers.into_iter().for_each(|server| server.start(&metrics, tasks));

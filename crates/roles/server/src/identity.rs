@@ -6,13 +6,13 @@
 //! certificates instead.
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use synod_crypto::{ClusterCa, ClusterTrust, HostCredentials, MemberCredentials, MemberIdentity};
 use synod_datadir::DataDir;
+pub use synod_datadir::credentials::authority_file;
 use synod_datadir::credentials::credentials_file;
 use synod_member::{
     ClusterBootstrap, JoinClusterError, JoinRequest, PeerNetworkOptions, StoreIdentity,
@@ -150,11 +150,6 @@ pub fn save_name(data_dir: &DataDir, name: &str) -> Result<()> {
     let path = data_dir.member_name();
     let written = replace(&path, format!("{name}\n").as_bytes(), Durability::Durable);
     written.with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Returns the path of the authority, which only some members have.
-pub fn authority_file(data_dir: &DataDir) -> PathBuf {
-    data_dir.path().join("authority.pem")
 }
 
 /// Saves `authority` in the data directory, and issues the member a certificate for the hosts of

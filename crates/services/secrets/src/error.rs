@@ -27,6 +27,11 @@ pub enum SecretError {
         path.display()
     )]
     KeyMismatch { id: String, path: PathBuf },
+    #[error(
+        "the root key is unchanged, because every server must get the new one: {reason}; start that \
+         server, or remove it with `synod node remove`"
+    )]
+    KeyNotReplicated { reason: String },
     #[error("app {app} has no secret {name}; `synod secret ls --app {app}` lists its secrets")]
     NotFound { app: String, name: String },
     #[error(

@@ -22,5 +22,5 @@ pub use backup::{BackupSecrets, RootKeyScanner};
 pub use error::SecretError;
 pub use record::{SECRETS_PREFIX, SecretInfo, SecretOrigin, SecretVersion, TLS_APP};
 pub use root_key::{ROOT_KEY_FILE, RootKeys};
-pub use store::{PreparedSecret, RootKeyStatus, SecretChange, SecretStore};
+pub use store::{PreparedSecret, RootKeyReplicator, RootKeyStatus, SecretChange, SecretStore};
 pub use value::SecretValue;

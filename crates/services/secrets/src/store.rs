@@ -11,7 +11,7 @@ use synod_controller::{ControlKeyspace, RangeWatcher};
 use synod_placement::SecretBinding;
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, KeyspaceId, Revision};
 
-pub use self::keys::RootKeyStatus;
+pub use self::keys::{RootKeyReplicator, RootKeyStatus};
 pub use self::prepare::{PreparedSecret, SecretChange};
 use crate::keyring::KEYRING_KEY;
 use crate::record::{
@@ -25,12 +25,13 @@ pub struct SecretStore {
     control: ControlKeyspace,
     data_dir: Arc<Path>,
     is_dry_run: bool,
+    replicator: Option<RootKeyReplicator>,
 }
 
 impl SecretStore {
     /// Creates a handle, without touching the store or the directory.
     pub fn new(control: ControlKeyspace, data_dir: impl Into<PathBuf>) -> Self {
-        Self { control, data_dir: data_dir.into().into(), is_dry_run: false }
+        Self { control, data_dir: data_dir.into().into(), is_dry_run: false, replicator: None }
     }
 
     /// Returns a handle for plans, which creates no keys. Do not commit what it prepares.

@@ -14,6 +14,11 @@ pub fn credentials_file(data_dir: &DataDir) -> PathBuf {
     data_dir.path().join("member.pem")
 }
 
+/// Returns the path of the authority, which only some members have.
+pub fn authority_file(data_dir: &DataDir) -> PathBuf {
+    data_dir.path().join("authority.pem")
+}
+
 /// Returns a TLS configuration that authenticates as this directory's member, and trusts only its
 /// cluster.
 pub fn member_tls_config(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {

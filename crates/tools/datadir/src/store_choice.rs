@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use synod_agent::offline;
 use synod_jobs::AssignmentWatch;
 use synod_operation::{Failure, FailureKind};
+use synod_peers::NodeSettings;
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
@@ -94,7 +95,9 @@ impl StoreChoice {
     /// Returns whether the directory's store may hold state. Always true unless the store is
     /// embedded.
     pub fn may_have_state(data_dir: &DataDir) -> Result<bool> {
-        Ok(Self::load(data_dir)? != Self::Embedded || data_dir.store().exists())
+        Ok(Self::load(data_dir)? != Self::Embedded
+            || data_dir.store().exists()
+            || NodeSettings::load(data_dir.path())?.is_some())
     }
 
     /// Makes this the directory's store, if it is usable. While a daemon or instance runs, only
@@ -104,6 +107,13 @@ impl StoreChoice {
         let current = Self::load(data_dir)?;
         if current == *self {
             return Ok(ChoiceEffect::InUse);
+        }
+        if let Some(NodeSettings { name, .. }) = NodeSettings::load(data_dir.path())? {
+            let message = format!(
+                "this machine is node {name}, and uses its cluster's store; leave out --store and \
+                 --members, or specify another directory with --data-dir [SYN-0015]"
+            );
+            return Err(Failure::new(FailureKind::Conflict, message).into());
         }
         let has_daemon = LockFile::holder(&data_dir.lock())?.is_some();
         if has_daemon || offline::is_any_running(data_dir.path())? {

@@ -71,6 +71,7 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
         limits: limits(flags)?,
         feature_level: FEATURE_LEVEL,
         signing_key: None,
+        native_socket: None,
         name,
         data_dir,
     }

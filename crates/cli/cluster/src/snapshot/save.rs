@@ -6,17 +6,27 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use http::Response;
+use http::{Request, Response};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use synod_api::WITHOUT_QUORUM_HEADER;
 use synod_cli_session::CliSession;
 use synod_client::AdminClient;
+use synod_http_client::ClientBody;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_secrets::RootKeyScanner;
 use synod_term::Exit;
 
-use super::keys;
+use super::{blobs, keys};
+
+/// The parts of a backup besides the snapshot.
+#[derive(Clone, Copy, Default)]
+pub(super) struct BackupExtras<'a> {
+    /// The data directory whose root keys are added.
+    pub(super) key_dir: Option<&'a Path>,
+    /// The server whose blobs are added.
+    pub(super) server: Option<&'a CliSession>,
+}
 
 #[derive(Debug)]
 struct SavedBackup {
@@ -27,26 +37,27 @@ struct SavedBackup {
     root_key: Option<String>,
 }
 
-/// Saves a backup, with the root keys of the data directory `key_dir` if it is given.
 pub(super) async fn run(
     session: &CliSession,
     client: &AdminClient,
     path: &Path,
-    key_dir: Option<&Path>,
+    extras: BackupExtras<'_>,
 ) -> Result<Exit> {
     let (SavedBackup { bytes, log_end, root_key }, destination) = if path == Path::new("-") {
-        (to_stdout(session, client, key_dir).await?, "to standard output".to_owned())
+        (to_stdout(session, client, extras).await?, "to standard output".to_owned())
     } else {
-        (to_file(client, path, key_dir).await?, format!("to {}", path.display()))
+        (to_file(client, path, extras).await?, format!("to {}", path.display()))
     };
     session.terminal.info(&format!("saved {bytes} bytes {destination}"));
     let volumes = session.data_dir.path().join("volumes");
-    if volumes.read_dir().is_ok_and(|mut apps| apps.next().is_some()) {
+    if extras.server.is_some() {
+        session.terminal.info("it holds no services' data; back that up with `synod data export`");
+    } else if volumes.read_dir().is_ok_and(|mut apps| apps.next().is_some()) {
         let volumes = volumes.display();
         let note = format!("it holds no images and no volumes; back up {volumes} separately");
         session.terminal.info(&note);
     }
-    match (root_key, key_dir) {
+    match (root_key, extras.key_dir) {
         (Some(id), None) => session.terminal.error(&format!(
             "warning: this backup lacks root key {id}, which its secrets need; keep a copy from \
              `synod secret key export FILE`, or save with --with-key"
@@ -68,7 +79,7 @@ pub(super) async fn run(
 async fn to_stdout(
     session: &CliSession,
     client: &AdminClient,
-    key_dir: Option<&Path>,
+    extras: BackupExtras<'_>,
 ) -> Result<SavedBackup> {
     if session.terminal.stdout_is_terminal() {
         let message =
@@ -83,12 +94,16 @@ async fn to_stdout(
         anyhow::Error::from(Failure::new(FailureKind::Failed, message))
     };
     let saved =
-        copy_body(response, key_dir, |bytes| out.write_all(bytes).map_err(write_error)).await?;
+        copy_body(response, extras, |bytes| out.write_all(bytes).map_err(write_error)).await?;
     out.flush().map_err(write_error)?;
     Ok(saved)
 }
 
-async fn to_file(client: &AdminClient, path: &Path, key_dir: Option<&Path>) -> Result<SavedBackup> {
+async fn to_file(
+    client: &AdminClient,
+    path: &Path,
+    extras: BackupExtras<'_>,
+) -> Result<SavedBackup> {
     let directory = match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
@@ -109,7 +124,7 @@ async fn to_file(client: &AdminClient, path: &Path, key_dir: Option<&Path>) -> R
     let temp_file = path.with_file_name(temp_file);
     // In a container, an earlier command that was killed may have had the same pid.
     let _ = std::fs::remove_file(&temp_file);
-    let renamed = write_file(response, &temp_file, key_dir).await.and_then(|saved| {
+    let renamed = write_file(response, &temp_file, extras).await.and_then(|saved| {
         std::fs::rename(&temp_file, path)
             .with_context(|| format!("cannot write {}", path.display()))?;
         Ok(saved)
@@ -144,14 +159,14 @@ async fn request_snapshot(client: &AdminClient) -> Result<Response<Incoming>> {
 async fn write_file(
     response: Response<Incoming>,
     path: &Path,
-    key_dir: Option<&Path>,
+    extras: BackupExtras<'_>,
 ) -> Result<SavedBackup> {
     let write_error = || format!("cannot write {}", path.display());
     let mut options = File::options();
     options.write(true).create_new(true).mode(0o600);
     let mut file = options.open(path).with_context(write_error)?;
     let saved =
-        copy_body(response, key_dir, |bytes| file.write_all(bytes).with_context(write_error))
+        copy_body(response, extras, |bytes| file.write_all(bytes).with_context(write_error))
             .await?;
     file.sync_all().with_context(write_error)?;
     Ok(saved)
@@ -160,7 +175,7 @@ async fn write_file(
 /// Streams the body to `write`. HTTP framing detects a truncated response.
 async fn copy_body(
     response: Response<Incoming>,
-    key_dir: Option<&Path>,
+    extras: BackupExtras<'_>,
     mut write: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<SavedBackup> {
     let log_end = response.headers().get(WITHOUT_QUORUM_HEADER);
@@ -181,14 +196,31 @@ async fn copy_body(
             bytes += data.len() as u64;
         }
     }
+    if let Some(session) = extras.server {
+        // The snapshot comes first, so every blob that it names has been uploaded by now.
+        if let Err(error) = fetch_missing_blobs(session, log_end.is_none()).await {
+            session.terminal.error(&format!(
+                "warning: this backup may lack recent images and artifacts: {error:#}"
+            ));
+        }
+        bytes += blobs::write_trailer(&session.data_dir, &mut write)?;
+    }
     let root_key = scanner.finish();
     // Read the keys last, so that they include one from a rotation during the download.
-    if let Some((id, key_dir)) = root_key.as_ref().zip(key_dir) {
+    if let Some((id, key_dir)) = root_key.as_ref().zip(extras.key_dir) {
         let trailer = keys::trailer(key_dir, id)?;
         write(&trailer)?;
         bytes += trailer.len() as u64;
     }
     Ok(SavedBackup { bytes, log_end, root_key })
+}
+
+/// Makes the server copy the blobs that only other servers have.
+async fn fetch_missing_blobs(session: &CliSession, has_quorum: bool) -> Result<()> {
+    anyhow::ensure!(has_quorum, "the other servers are away");
+    let request = Request::post("/v1/blobs/repair").body(ClientBody::Full(Bytes::new()))?;
+    AdminClient::check_status(session.data_dir.client().request(request).await?).await?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -216,11 +248,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("backup");
         let client = AdminClient::from_url(&url, None).unwrap();
-        assert_eq!(to_file(&client, &file, None).await.unwrap().bytes, 4);
+        assert_eq!(to_file(&client, &file, BackupExtras::default()).await.unwrap().bytes, 4);
         assert_eq!(std::fs::read(file).unwrap(), b"data");
         member.await.unwrap();
         let error =
-            to_file(&client, &directory.path().join("missing/backup"), None).await.unwrap_err();
+            to_file(&client, &directory.path().join("missing/backup"), BackupExtras::default())
+                .await
+                .unwrap_err();
         assert!(error.to_string().contains("missing not found; create it first"), "{error}");
     }
 
@@ -239,9 +273,13 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let file = directory.path().join("backup");
             std::fs::write(&file, "older").unwrap();
-            let error = to_file(&AdminClient::from_url(&url, None).unwrap(), &file, None)
-                .await
-                .unwrap_err();
+            let error = to_file(
+                &AdminClient::from_url(&url, None).unwrap(),
+                &file,
+                BackupExtras::default(),
+            )
+            .await
+            .unwrap_err();
             assert!(error.to_string().contains("stopped after"), "{error}");
             assert_eq!(std::fs::read(file).unwrap(), b"older");
             assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);

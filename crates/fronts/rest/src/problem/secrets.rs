@@ -16,6 +16,7 @@ impl From<SecretError> for Problem {
             SecretError::KeyMismatch { .. } | SecretError::Unreadable { .. } => {
                 ProblemKind::RootKeyMissing
             }
+            SecretError::KeyNotReplicated { .. } => ProblemKind::Busy,
             SecretError::NotFound { .. } => ProblemKind::SecretNotFound,
             SecretError::RotationOpen { .. } | SecretError::SameValue { .. } => {
                 ProblemKind::SecretConflict

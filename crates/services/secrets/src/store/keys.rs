@@ -1,11 +1,12 @@
 //! Creates and rotates the keys.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use synod_controller::VersionedRecord;
 use synod_crypto::random;
-use synod_store::{Compare, KeyRange, Op, Put, Txn};
+use synod_store::{BoxFuture, Compare, KeyRange, Op, Put, Txn};
 
 use super::{SecretStore, unchanged_since};
 use crate::keyring::{DataKey, KEYRING_KEY, Keyring};
@@ -23,7 +24,22 @@ pub struct RootKeyStatus {
     pub unreadable: Vec<String>,
 }
 
+/// Makes root keys durable on the other servers of a cluster.
+pub type RootKeyReplicator =
+    Arc<dyn Fn(&RootKeys) -> BoxFuture<'_, Result<(), SecretError>> + Send + Sync>;
+
 impl SecretStore {
+    /// Makes a rotation call `replicator` before the store uses the new key.
+    #[must_use]
+    pub fn with_replicator(self, replicator: Option<RootKeyReplicator>) -> Self {
+        Self { replicator, ..self }
+    }
+
+    /// Adds keys to the key file.
+    pub async fn add_root_keys(&self, keys: RootKeys) -> Result<(), SecretError> {
+        self.in_data_dir(move |data_dir| keys.add_to(data_dir)).await.map(drop)
+    }
+
     /// # Errors
     /// Fails if the store or the key file cannot be read.
     pub async fn key_status(&self) -> Result<RootKeyStatus, SecretError> {
@@ -46,7 +62,13 @@ impl SecretStore {
                 self.check_root(&keyring, &roots)?;
             }
             keyring.rotate(&roots, &new_root)?;
-            if self.write_keys(keyring, RootKeys(vec![new_root]), guard).await? {
+            let new_keys = RootKeys(vec![new_root]);
+            if let Some(replicate) = &self.replicator {
+                // A server that joins through this one meanwhile copies the file.
+                self.add_root_keys(new_keys.clone()).await?;
+                replicate(&new_keys).await?;
+            }
+            if self.write_keys(keyring, new_keys, guard).await? {
                 return Ok(());
             }
         }
@@ -78,7 +100,7 @@ impl SecretStore {
 
     /// Reads the key file. Call this after reading the keyring, so that the file has every key that
     /// the keyring names. The file is not cached, so an import takes effect at once.
-    pub(super) async fn root_keys(&self) -> Result<RootKeys, SecretError> {
+    pub async fn root_keys(&self) -> Result<RootKeys, SecretError> {
         self.in_data_dir(RootKeys::load).await
     }
 
@@ -106,7 +128,7 @@ impl SecretStore {
         roots: RootKeys,
         guard: Compare,
     ) -> Result<bool, SecretError> {
-        self.in_data_dir(move |data_dir| roots.add_to(data_dir)).await?;
+        self.add_root_keys(roots).await?;
         keyring.restored = false;
         let put = Op::Put(Put::new(guard.keyspace, KEYRING_KEY, keyring.encode()));
         Ok(self.control.store().txn(Txn::new(vec![put]).when(guard)).await?.succeeded)

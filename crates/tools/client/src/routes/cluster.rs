@@ -3,14 +3,19 @@
 use http::{Method, Response};
 use hyper::body::Incoming;
 use synod_api::{
-    ClusterHealth, ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer,
-    MemberAddition, MemberList, MemberParams, MemberStatus, MemberUpdate, RevisionSkip, WatchList,
+    ClusterHealth, ClusterMember, InvitationResponse, JoinTokenBody, JoinTokenResponse,
+    LeaderResponse, LeaderTransfer, MemberAddition, MemberList, MemberParams, MemberStatus,
+    MemberUpdate, RevisionSkip, WatchList,
 };
 
 use super::{ResponseFuture, discard, with_query};
 use crate::AdminClient;
 
 impl AdminClient {
+    pub fn create_join_token(&self, body: &JoinTokenBody) -> ResponseFuture<'_, JoinTokenResponse> {
+        self.with_body(Method::POST, "/v1/join-tokens".into(), body)
+    }
+
     pub fn show_status(&self) -> ResponseFuture<'_, MemberStatus> {
         self.fetch("/v1/status".into())
     }
