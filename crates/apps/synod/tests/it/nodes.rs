@@ -1,6 +1,8 @@
 //! Clusters of several nodes on loopback.
 
 mod autonomy;
+mod deploying;
+mod observing;
 mod placement;
 mod traffic;
 
