@@ -56,7 +56,7 @@ pub(crate) async fn roll_back(
 /// Releases outlive their app, so an earlier one may belong to another project with the same name.
 fn check_same_manifest(target: &Release, record: &AppRecord) -> Result<(), Problem> {
     let (old, current) = (&target.manifest.app.path, &record.app.path);
-    if old == current {
+    if old == current || target.manifest.app.is_relocated() {
         return Ok(());
     }
     let reason = format!(
