@@ -5,6 +5,7 @@
 //! figures are the ratios of CPU time; latency depends on background load.
 
 mod gateway;
+mod hop;
 mod load;
 mod peers;
 mod results;
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
+use self::load::BenchCase;
 use crate::build;
 
 #[derive(clap::Args)]
@@ -26,16 +28,28 @@ pub(crate) struct BenchGatewayOptions {
     /// Another `synod` binary, such as an earlier release, to measure on a plain route.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
+    /// Measures a hop between two nodes instead, beside two Envoys with mutual TLS.
+    #[arg(long, conflicts_with = "beside")]
+    hop: bool,
+    /// The `synod` binary to measure, instead of a new release build.
+    #[arg(long, value_name = "FILE")]
+    synod: Option<PathBuf>,
 }
 
 pub(crate) fn run(root: &Path, options: &BenchGatewayOptions) -> anyhow::Result<()> {
     for program in ["nginx", "openssl", "wrk"] {
         build::find_program(program).with_context(|| format!("install {program}"))?;
     }
-    let synod = build::synod(root, "release")?;
+    let synod = options.synod.clone().map_or_else(|| build::synod(root, "release"), Ok)?;
     let temp_dir = tempfile::tempdir()?;
     let dir = temp_dir.path();
     let mut cases = Vec::new();
+    if options.hop {
+        peers::create_certificate(dir)?;
+        let _envoys = hop::start_envoys(dir, &mut cases)?;
+        let _nodes = hop::start_nodes(dir, &synod, &mut cases)?;
+        return compare("hop between nodes", &cases, dir, options);
+    }
     let _peers = peers::start_all(dir, &mut cases)?;
     let mut daemons = vec![
         gateway::start_plain(dir, &synod, "synod", 10, &mut cases)?,
@@ -46,18 +60,28 @@ pub(crate) fn run(root: &Path, options: &BenchGatewayOptions) -> anyhow::Result<
         daemons.push(gateway::start_plain(dir, other, "beside", 10, &mut cases)?);
     }
     for (title, is_tls) in [("plain route", false), ("TLS and rate limit", true)] {
-        let cases: Vec<_> = cases.iter().filter(|case| case.is_tls == is_tls).collect();
-        let mut measured = vec![Vec::new(); cases.len()];
-        for round in 1..=options.rounds {
-            eprintln!("{title}: round {round} of {}", options.rounds);
-            for (case, samples) in cases.iter().zip(&mut measured) {
-                let sample = case.measure(dir, options.seconds);
-                samples.push(sample.with_context(|| format!("{} failed under load", case.name))?);
-            }
-        }
-        let names = cases.iter().map(|case| case.name);
-        let rows: Vec<_> = names.zip(measured.iter().map(Vec::as_slice)).collect();
-        println!("{}\n", results::table(title, &rows));
+        let cases: Vec<_> = cases.iter().filter(|case| case.is_tls == is_tls).copied().collect();
+        compare(title, &cases, dir, options)?;
     }
+    Ok(())
+}
+
+fn compare(
+    title: &str,
+    cases: &[BenchCase],
+    dir: &Path,
+    options: &BenchGatewayOptions,
+) -> anyhow::Result<()> {
+    let mut measured = vec![Vec::new(); cases.len()];
+    for round in 1..=options.rounds {
+        eprintln!("{title}: round {round} of {}", options.rounds);
+        for (case, samples) in cases.iter().zip(&mut measured) {
+            let sample = case.measure(dir, options.seconds);
+            samples.push(sample.with_context(|| format!("{} failed under load", case.name))?);
+        }
+    }
+    let names = cases.iter().map(|case| case.name);
+    let rows: Vec<_> = names.zip(measured.iter().map(Vec::as_slice)).collect();
+    println!("{}\n", results::table(title, &rows));
     Ok(())
 }

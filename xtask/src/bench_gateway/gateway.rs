@@ -68,7 +68,7 @@ pub(super) fn start_public(
     Ok(daemon)
 }
 
-fn backend_manifest(dir: &Path, app: &str) -> anyhow::Result<String> {
+pub(super) fn backend_manifest(dir: &Path, app: &str) -> anyhow::Result<String> {
     let port = free_ports(1)?[0];
     Ok(format!(
         "app = '{app}'\n[service.backend]\nrun = ['nginx', '-e', 'stderr', '-c', '{}']\n\
@@ -78,7 +78,7 @@ fn backend_manifest(dir: &Path, app: &str) -> anyhow::Result<String> {
 }
 
 /// Returns the process that proxies, and its loopback port. In release 0.1.0, that is the daemon.
-fn gateway_pid_and_port(daemon: &PrivateDaemon) -> anyhow::Result<(u32, u16)> {
+pub(super) fn gateway_pid_and_port(daemon: &PrivateDaemon) -> anyhow::Result<(u32, u16)> {
     let status = daemon.run(&["daemon", "status", "--output", "json"])?;
     let health = &serde_json::from_str::<serde_json::Value>(&status)?["health"];
     let flag = format!("\0--control\0{}/", daemon.dir().display());

@@ -32,6 +32,8 @@ end
 pub(super) struct BenchCase {
     pub(super) name: &'static str,
     pub(super) pid: u32,
+    /// The second proxy of a hop, whose CPU time and memory count too.
+    pub(super) receiver_pid: Option<u32>,
     pub(super) port: u16,
     pub(super) is_tls: bool,
     pub(super) prefix: &'static str,
@@ -39,7 +41,7 @@ pub(super) struct BenchCase {
 
 impl BenchCase {
     pub(super) fn plain(name: &'static str, pid: u32, port: u16) -> Self {
-        Self { name, pid, port, is_tls: false, prefix: "/r7" }
+        Self { name, pid, receiver_pid: None, port, is_tls: false, prefix: "/r7" }
     }
 
     pub(super) fn tls(name: &'static str, pid: u32, port: u16) -> Self {
@@ -50,7 +52,9 @@ impl BenchCase {
         let script = dir.join("load.lua");
         fs::write(&script, SCRIPT)?;
         let scheme = if self.is_tls { "https" } else { "http" };
-        let before_ns = cpu_ns(self.pid)?;
+        let pids = || self.receiver_pid.into_iter().chain([self.pid]);
+        let total_ns = || pids().map(cpu_ns).sum::<anyhow::Result<f64>>();
+        let before_ns = total_ns()?;
         let output = Command::new("wrk")
             .args(["-t1", "-c32", &format!("-d{seconds}s"), "-s"])
             .arg(script)
@@ -58,18 +62,19 @@ impl BenchCase {
             .args(["-H", &format!("Authorization: Bearer {TOKEN}")])
             .arg(format!("{scheme}://{HOST}:{}{}/orders/7?full=1", self.port, self.prefix))
             .output()?;
-        let used_ns = cpu_ns(self.pid)? - before_ns;
+        let used_ns = total_ns()? - before_ns;
         let text = String::from_utf8_lossy(&output.stdout);
         let words = text.lines().last().unwrap_or_default().split_whitespace();
         let numbers: Vec<f64> = words.filter_map(|word| word.parse().ok()).collect();
         let [requests, errors, duration_us, p99_us] =
             numbers.try_into().ok().with_context(|| format!("wrk failed: {output:?}"))?;
         ensure!(errors < 1.0 && requests > 0.0, "requests failed:\n{text}");
+        let total_kib: Option<f64> = pids().map(rss_kib).sum();
         Ok(GatewaySample {
             cpu_us: used_ns / 1e3 / requests,
             p99_ms: p99_us / 1e3,
             requests_per_s: requests / duration_us * 1e6,
-            rss_mib: rss_kib(self.pid).context("failed to read the proxy's memory use")? / 1024.0,
+            rss_mib: total_kib.context("failed to read the proxy's memory use")? / 1024.0,
         })
     }
 }

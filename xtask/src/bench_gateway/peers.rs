@@ -15,12 +15,13 @@ use crate::bench_etcd::cluster::free_ports;
 use crate::build;
 use crate::child::ChildGuard;
 
-const NGINX_ARGS: &str = "-e stderr -c";
+pub(super) const ENVOY_ARGS: &str = "--concurrency 1 -l error --disable-hot-restart -c";
+pub(super) const NGINX_ARGS: &str = "-e stderr -c";
 /// Each proxy's program, the arguments before its configuration file, and that file's template.
 const PEERS: [(&str, &str, &str); 3] = [
     ("nginx", NGINX_ARGS, include_str!("nginx.conf")),
     ("haproxy", "-f", include_str!("haproxy.cfg")),
-    ("envoy", "--concurrency 1 -l error --disable-hot-restart -c", include_str!("envoy.yaml")),
+    ("envoy", ENVOY_ARGS, include_str!("envoy.yaml")),
 ];
 
 pub(super) fn start_all(dir: &Path, cases: &mut Vec<BenchCase>) -> anyhow::Result<Vec<ChildGuard>> {
@@ -55,20 +56,25 @@ pub(super) fn backend_config(dir: &Path, port: u16) -> anyhow::Result<PathBuf> {
     Ok(file)
 }
 
-fn fill(template: &str, dir: &Path, ports: &[(&str, u16)]) -> String {
+pub(super) fn fill(template: &str, dir: &Path, ports: &[(&str, u16)]) -> String {
     let text = template.replace("@DIR@", &dir.to_string_lossy());
     ports
         .iter()
         .fold(text, |text, (name, port)| text.replace(&format!("@{name}@"), &port.to_string()))
 }
 
-fn start(program: &str, args: &str, config: &Path, port: u16) -> anyhow::Result<ChildGuard> {
+pub(super) fn start(
+    program: &str,
+    args: &str,
+    config: &Path,
+    port: u16,
+) -> anyhow::Result<ChildGuard> {
     let mut command = Command::new(program);
     command.args(args.split(' ')).arg(config);
     ChildGuard::start_and_connect(&mut command, &format!("127.0.0.1:{port}"))
 }
 
-fn create_certificate(dir: &Path) -> anyhow::Result<()> {
+pub(super) fn create_certificate(dir: &Path) -> anyhow::Result<()> {
     let args = format!(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN={HOST} \
          -addext subjectAltName=DNS:{HOST} -out cert.pem -keyout cert.pem.key"
