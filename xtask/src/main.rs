@@ -8,6 +8,7 @@ mod bench_etcd;
 mod bench_events;
 mod bench_failover;
 mod bench_gateway;
+mod bench_nodes;
 mod bench_pbft;
 mod bench_results;
 mod build;
@@ -68,6 +69,8 @@ enum Command {
     BenchContainers,
     /// Measures the time from `config set` to the last of many waiting readers, beside an etcd watch.
     BenchConfig(bench_config::BenchConfigOptions),
+    /// Measures a cluster: placement on many hollow nodes, a killed node, and a worker's memory.
+    BenchNodes(bench_nodes::BenchNodesOptions),
     /// Measures the daemon's start-up, sagas or telemetry.
     BenchDaemon(bench_daemon::BenchDaemonOptions),
     /// Compares three Synod members with three etcd members on this machine.
@@ -153,6 +156,9 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
         }
         Command::BenchContainers => {
             Ok(ExitCode::from(u8::from(!interop::bench_containers(&root)?)))
+        }
+        Command::BenchNodes(options) => {
+            bench_nodes::run(&root, options).map(|()| ExitCode::SUCCESS)
         }
         Command::BenchConfig(options) => {
             bench_config::run(&root, options).map(|()| ExitCode::SUCCESS)
