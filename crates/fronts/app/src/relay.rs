@@ -22,7 +22,7 @@ use synod_events::RemoteStatus;
 use synod_http_client::ClientBody;
 use synod_nodes::NodeRecord;
 use synod_peers::{PeerError, Peers};
-use synod_rest::{BODY_BYTES_MAX, Problem, ProblemKind};
+use synod_rest::{BODY_BYTES_MAX, Json, Problem, ProblemKind};
 use synod_store::Store;
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::Semaphore;
@@ -46,6 +46,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Longer than connecting to a node may take.
 const CONNECT_GRACE: Duration = Duration::from_secs(3);
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
+const POLL_SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Further writes queue on their own node, so that a flood cannot use up a server's connections.
@@ -115,14 +116,20 @@ impl AppRelay {
         };
         let is_repeatable = is_repeatable(&head.method, &target.path, &head.headers);
         let call = BufferedCall { target, head, body, is_repeatable };
+        let is_pull = needs_owner(&call.target.path) && call.target.path.ends_with("/pull");
+        let may_be_poll = is_pull || call.head.method.is_safe();
         let stopped = async {
             self.tasks.cancelled().await;
             // Ordinary calls finish in this time, and long polls must not delay the shutdown.
-            sleep(SHUTDOWN_GRACE).await;
+            sleep(if may_be_poll { POLL_SHUTDOWN_GRACE } else { SHUTDOWN_GRACE }).await;
+            match is_pull {
+                true => Json(serde_json::json!({ "events": [] })).into_response(),
+                false => call.interrupted("this node's daemon is stopping".into()),
+            }
         };
         tokio::select! {
             response = self.call_with_retries(&call, local) => response,
-            () = stopped => call.interrupted("this node's daemon is stopping".into()),
+            response = stopped => response,
         }
     }
 

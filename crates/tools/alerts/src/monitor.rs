@@ -32,6 +32,8 @@ pub struct AlertMonitor {
     /// The state that this daemon last saved. The first poll always saves, to reserve disk space.
     saved: Option<AlertState>,
     is_sender: Option<watch::Receiver<bool>>,
+    /// Recent notifications that another server should have sent.
+    withheld: Vec<(Instant, Alert)>,
 }
 
 impl AlertMonitor {
@@ -40,11 +42,19 @@ impl AlertMonitor {
         let state = AlertState::load(&data_dir)
             .inspect_err(|error| tracing::warn!("{error:#}; firing alerts will be sent again"))
             .unwrap_or_default();
-        Self { settings, data_dir, telemetry, state, saved: None, is_sender: None }
+        Self {
+            settings,
+            data_dir,
+            telemetry,
+            state,
+            saved: None,
+            is_sender: None,
+            withheld: Vec::new(),
+        }
     }
 
-    /// Discards notifications while `is_sender` is false. The monitor still tracks the alerts, so
-    /// that it can take over from another server without repeating them.
+    /// Withholds notifications while `is_sender` is false. The monitor still tracks the alerts. When
+    /// it takes over, it repeats only the recent notifications, which the last sender may have missed.
     #[must_use]
     pub fn sending_while(self, is_sender: watch::Receiver<bool>) -> Self {
         Self { is_sender: Some(is_sender), ..self }
@@ -144,8 +154,14 @@ impl AlertMonitor {
 
     /// Sends the notifications in order, until one needs a retry.
     async fn send_queued(&mut self) {
+        const HANDOVER_WINDOW: Duration = Duration::from_secs(30);
+        self.withheld.retain(|(at, _)| at.elapsed() < HANDOVER_WINDOW);
         if self.is_sender.as_ref().is_some_and(|is_sender| !*is_sender.borrow()) {
-            self.state.unsent.clear();
+            self.withheld.extend(self.state.unsent.drain(..).map(|alert| (Instant::now(), alert)));
+            return;
+        }
+        for (_, alert) in self.withheld.drain(..).rev() {
+            self.state.unsent.push_front(alert);
         }
         while let Some(alert) = self.state.unsent.front() {
             let error = self.settings.webhook.send(alert).await.err();

@@ -1,5 +1,6 @@
 //! Clusters of several nodes on loopback.
 
+mod apps;
 mod autonomy;
 mod deploying;
 mod observing;
