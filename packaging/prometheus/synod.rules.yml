@@ -50,14 +50,6 @@ groups:
           summary: the certificate of {{ $labels.host }} needs attention
           description: It is missing or about to expire, or its renewal failed. Run `synod why {{ $labels.app }}`
 
-      - alert: SynodNodeLost
-        expr: max by (node) (synod_node_live) == 0
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: node {{ $labels.node }} is lost
-          description: Run `synod why`
-
       - alert: SynodDiskFull
         expr: >-
           synod_disk_available_bytes < 512 * 1024 * 1024

@@ -109,6 +109,9 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
         lines.extend(format_links(app, &stdout));
     }
     terminal.print(&lines.join("\n"))?;
+    if data_dir.is_remote() && view.instances.iter().any(|row| row.url.is_some()) {
+        terminal.info("URLs with `localhost` or 127.0.0.1 work only on the server");
+    }
     for rejected in &view.rejected {
         terminal.info(&rejected.warning());
     }

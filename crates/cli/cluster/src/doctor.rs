@@ -4,15 +4,17 @@
 //! as at startup, without modifying it.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
+use synod_datadir::DataDir;
 use synod_diagnose::doctor::{
     CheckState, DoctorFinding, certificates, cluster, containers, disk, gateway, nodes, pbft,
     secrets,
 };
+use synod_enroll::ServerMember;
 use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 
 use crate::endpoint::EndpointArgs;
@@ -51,13 +53,19 @@ pub fn run(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
+/// Returns the directory that has the store. A server keeps it in a subdirectory.
+fn member_directory(directory: &Path) -> Result<PathBuf> {
+    let member = ServerMember::find(&DataDir::resolve(Some(directory.to_owned()))?)?;
+    Ok(member.as_ref().map_or(directory, |member| member.data_dir().path()).to_owned())
+}
+
 async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
     let default_roster =
         env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.endpoint.is_explicit());
     let findings =
         match (&args.directory, args.roster.clone().or(default_roster.map(PathBuf::from))) {
             _ if args.containers => containers::check(CheckState::Bad),
-            (Some(directory), _) => disk::check(directory)?
+            (Some(directory), _) => disk::check(&member_directory(directory)?)?
                 .into_iter()
                 .chain(secrets::check_key_file(directory))
                 .collect(),
@@ -72,6 +80,7 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
                 let mut findings = cluster::check(&member, &client_at).await?;
                 if !args.endpoint.is_explicit() {
                     if session.data_dir.has_cluster_view() {
+                        findings.iter_mut().for_each(nodes::adapt_remedy);
                         findings.extend(nodes::check(&client).await);
                     }
                     findings.extend(secrets::check_key_file(session.data_dir.path()));

@@ -18,8 +18,8 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use synod_api::{
-    ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer, MemberAddition, MemberList,
-    MemberParams, MemberStatus, MemberUpdate, SlowWriteTiming,
+    ClusterHealth, ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer,
+    MemberAddition, MemberList, MemberParams, MemberStatus, MemberUpdate, SlowWriteTiming,
 };
 use synod_rest::{
     AccessPolicy, Json, JsonBody, Problem, ProblemKind, QueryParams, backup_response, guarded,
@@ -36,19 +36,28 @@ use revision::ClientKeyspace;
 /// The lifetime of a join token: long enough to start a machine.
 const JOIN_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
+/// Asks a member in another process for the health of all members.
+pub type HealthCheckFn = Arc<dyn Fn() -> BoxFuture<'static, Option<ClusterHealth>> + Send + Sync>;
+
 /// The cluster routes of the admin API. Clones share state.
 #[derive(Clone)]
 pub struct ClusterApi {
     cluster: Arc<dyn Cluster>,
     version: Arc<str>,
     client_keyspace: Option<ClientKeyspace>,
+    health_check: Option<HealthCheckFn>,
 }
 
 impl ClusterApi {
     /// Creates the API for a member that runs release `version`.
     #[must_use]
     pub fn new(cluster: Arc<dyn Cluster>, version: &str) -> Self {
-        Self { cluster, version: version.into(), client_keyspace: None }
+        Self { cluster, version: version.into(), client_keyspace: None, health_check: None }
+    }
+
+    #[must_use]
+    pub fn with_health_check(self, health_check: Option<HealthCheckFn>) -> Self {
+        Self { health_check, ..self }
     }
 
     /// Adds the route that skips revisions of `keyspace`, the keyspace that clients use.

@@ -45,7 +45,7 @@ mod traces;
 mod usage;
 
 pub use api::{AdminApi, AdminDependencies, CONNECTIONS_MAX, GatewayControl};
-pub use cluster::ClusterApi;
+pub use cluster::{ClusterApi, HealthCheckFn};
 pub use fleet::{fleet_routes, local_data_routes};
 pub use join::admission_routes;
 pub use pending::change_notes;

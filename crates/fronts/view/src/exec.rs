@@ -37,7 +37,8 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ExecTarget {
     pub app: String,
     pub service: String,
-    pub instance: String,
+    /// `None` selects the service's last start on the node.
+    pub instance: Option<String>,
 }
 
 impl ExecTarget {
@@ -51,13 +52,16 @@ impl ExecTarget {
     ) -> Result<T, String> {
         let Self { app, service, instance } = self;
         // The names become paths.
-        let is_id = instance.starts_with(service.as_str()) && !instance.contains('/');
-        if !(is_valid_name(app) && is_valid_name(service) && is_id) {
-            return Err(format!("{app}/{instance} is not an instance of {service}"));
+        let is_id = |id: &String| id.starts_with(service.as_str()) && !id.contains('/');
+        if !(is_valid_name(app) && is_valid_name(service) && instance.iter().all(is_id)) {
+            return Err("the name of the app, the service or the instance is invalid".into());
         }
-        current(data_dir, app, instance)
-            .or_else(|first| last(data_dir, app, service).map_err(|_| first))
-            .map_err(|error| format!("{app}/{service} has no environment: {error}"))
+        let last = || last(data_dir, app, service);
+        let loaded = match instance {
+            Some(id) => current(data_dir, app, id).or_else(|first| last().map_err(|_| first)),
+            None => last(),
+        };
+        loaded.map_err(|error| format!("{app}/{service} has no environment on that node: {error}"))
     }
 }
 

@@ -17,6 +17,8 @@ use synod_console::{
 use synod_datadir::DataDir;
 use synod_diagnose::stalled;
 use synod_diagnose::why::{diagnose_all, diagnose_trace};
+use synod_nodes::NodeRecord;
+use synod_peers::Peers;
 use synod_serve::{ConnectionLimit, FrontListener, FrontServer};
 use synod_store::Cluster;
 use synod_task::Tasks;
@@ -105,13 +107,14 @@ pub(crate) fn diagnosis_callback(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn
 }
 
 /// Returns a callback that queries each local member process or, if there are none, the member that
-/// the daemon uses.
+/// the daemon uses. A server also queries the other servers.
 pub(crate) fn members_callback(store_handle: &StoreHandle) -> MemberReportsFn {
     let (cluster, sockets) = (Arc::clone(&store_handle.cluster), store_handle.sockets());
+    let peers = store_handle.peers.clone();
     Arc::new(move || {
-        let (cluster, sockets) = (Arc::clone(&cluster), sockets.clone());
+        let (cluster, sockets, peers) = (Arc::clone(&cluster), sockets.clone(), peers.clone());
         Box::pin(async move {
-            let reports = match sockets.is_empty() {
+            let mut reports = match sockets.is_empty() {
                 true => vec![timeout(MEMBER_TIMEOUT, query_cluster(&*cluster)).await],
                 false => {
                     join_all(
@@ -122,6 +125,12 @@ pub(crate) fn members_callback(store_handle: &StoreHandle) -> MemberReportsFn {
                     .await
                 }
             };
+            if let Some(peers) = &peers {
+                let mut others = peers.directory().servers();
+                others.retain(|server| server.name != peers.name());
+                let query = |server| timeout(MEMBER_TIMEOUT, query_server(peers, server));
+                reports.extend(join_all(others.into_iter().map(query)).await);
+            }
             reports.into_iter().flatten().flatten().collect()
         })
     })
@@ -139,6 +148,12 @@ async fn query_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
             .watched_ranges()
             .map(|all| all.into_iter().map(|range| to_console_range(range.into())).collect()),
     })
+}
+
+async fn query_server(peers: &Peers, server: NodeRecord) -> Option<MemberReport> {
+    let (_, MemberStatus { id, leader, term, committed, applied, .. }) =
+        peers.fan_out(&[server], "/v1/status").await.responses.pop_first()?;
+    Some(MemberReport { id, leader, term, committed, applied, watched: None })
 }
 
 async fn query_process(socket: PathBuf) -> Option<MemberReport> {

@@ -39,7 +39,8 @@ impl AlertKind {
             Self::SubscriptionBlocked => Some("subscription"),
             Self::Certificate => Some("host"),
             Self::DiskFull => Some("path"),
-            Self::NodeLost => Some("node"),
+            // The label `node` names the sender.
+            Self::NodeLost => Some("lost_node"),
             Self::SagaStuck | Self::Test => None,
         }
     }

@@ -49,8 +49,9 @@ pub(super) async fn locate(
     let reports = status.services.into_iter().filter(|it| it.name == service);
     let started = reports.flat_map(|it| it.instances).filter_map(|report| {
         let (status, instance) = (report.status?, report.instance);
+        let is_present = !instance.waits_for_node();
         let node = instance.node.filter(|node| only_node.is_none_or(|only| only == node))?;
-        let rank = (instance.wait_reasons.is_empty(), status.ready, status.started_ms?);
+        let rank = (is_present, status.ready, status.started_ms?);
         Some((rank, node, instance.id))
     });
     let started: Vec<_> = started.collect();
@@ -58,10 +59,10 @@ pub(super) async fn locate(
     if may_be_local && started.iter().all(|(_, node, _)| *node == server) {
         return Ok(None);
     }
-    let Some((_, node, instance)) = started.into_iter().max() else {
-        let place = only_node.map(|node| format!(" on node {node}")).unwrap_or_default();
+    let newest = started.into_iter().max().map(|(_, node, id)| (node, Some(id)));
+    let Some((node, instance)) = newest.or(only_node.map(|node| (node.to_owned(), None))) else {
         let message = format!(
-            "{app}/{service} has no started instance{place}; `synod ps` lists its instances"
+            "{app}/{service} has no started instance; `--node NODE` uses its last start on that node"
         );
         return Err(Failure::new(FailureKind::NotFound, message).into());
     };

@@ -46,6 +46,11 @@ fn member_health(health: synod_store::MemberHealth, clock_offset_ms: i64) -> Mem
 }
 
 pub(crate) async fn show(State(api): State<ClusterApi>) -> Result<Json<ClusterHealth>, Problem> {
+    if let Some(check) = &api.health_check
+        && let Some(health) = check().await
+    {
+        return Ok(Json(health));
+    }
     let checked = api.cluster().check_health().await?;
     let members = checked.map(|all| all.into_iter().map(checked_member).collect());
     Ok(Json(ClusterHealth { members }))

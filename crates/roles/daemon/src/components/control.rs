@@ -10,13 +10,14 @@ use synod_alerts::AlertMonitor;
 use synod_app::AppRelay;
 use synod_blobs::BlobServer;
 use synod_certificates::Certificates;
+use synod_client::AdminClient;
 use synod_console::Console;
 use synod_controller::ControlKeyspace;
 use synod_datadir::credentials::authority_file;
 use synod_datadir::pending_down;
 use synod_deploy::Deployer;
 use synod_enroll::ServerMember;
-use synod_http::{AdminApi, ClusterApi};
+use synod_http::{AdminApi, ClusterApi, HealthCheckFn};
 use synod_jobs::{ControlLoop, ControlLoopOptions, Jobs};
 use synod_logs::LogReader;
 use synod_node_front::{NodeFrontOptions, ServerDeps, access_routes};
@@ -181,7 +182,8 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     let version = env!("CARGO_PKG_VERSION");
     let api_deps = synod_http::AdminDependencies {
         store: Arc::clone(store),
-        cluster: ClusterApi::new(Arc::clone(&store_handle.cluster), version),
+        cluster: ClusterApi::new(Arc::clone(&store_handle.cluster), version)
+            .with_health_check(member_health_callback(store_handle)),
         jobs: Jobs::new(Arc::clone(store)),
         deployer,
         certificates,
@@ -221,6 +223,15 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     let front = api.app_api().front(app_server.tokens().clone(), otlp, synod_otlp::unauthenticated);
     let app_runtime = app_server.serve(front, metrics, front_tasks);
     Ok(context.finish(local, RoleComponents::Control { api, telemetry }, Some(app_runtime)))
+}
+
+/// Returns a callback for a server, whose member alone can query the other members.
+fn member_health_callback(store_handle: &StoreHandle) -> Option<HealthCheckFn> {
+    let socket = store_handle.sockets().pop().filter(|_| store_handle.peers.is_some())?;
+    Some(Arc::new(move || {
+        let member = AdminClient::for_cluster(&socket);
+        Box::pin(async move { member.show_checkup().await.ok() })
+    }))
 }
 
 fn request_stats_callback(

@@ -29,6 +29,17 @@ pub async fn check(client: &AdminClient) -> Vec<DoctorFinding> {
     [presence(&checks, &lost), ports(&checks), clocks(&checks), versions, space(&checks)].concat()
 }
 
+/// Replaces the commands for standalone members in a finding about the servers' store.
+pub fn adapt_remedy(finding: &mut DoctorFinding) {
+    for (standalone, for_servers) in [
+        ("`synod server --join ADDRESS`", "`synod cluster token --server`"),
+        ("`synod server --join`", "`synod cluster token --server`"),
+        ("`synod member remove", "`synod node remove"),
+    ] {
+        finding.detail = finding.detail.replace(standalone, for_servers);
+    }
+}
+
 fn presence(checks: &NodeChecks, lost: &[String]) -> Vec<DoctorFinding> {
     let missing = checks.missing.values().map(|message| {
         format!("{message}; check that its daemon runs and that its API port is open")
