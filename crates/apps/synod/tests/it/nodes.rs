@@ -3,6 +3,7 @@
 mod apps;
 mod autonomy;
 mod deploying;
+mod joining;
 mod observing;
 mod placement;
 mod traffic;

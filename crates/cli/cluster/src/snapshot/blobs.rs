@@ -1,7 +1,7 @@
 //! The images and artifacts in the backup of a cluster of machines.
 //!
-//! They are a trailer between the snapshot and the root keys. Each blob is its SHA-256 in hex, its
-//! length as eight big-endian bytes, and its content.
+//! They are a trailer between the snapshot and the root keys. Each blob is its name in hex, its
+//! length as eight big-endian bytes, its content, and the SHA-256 of the name and the content.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -9,8 +9,10 @@ use std::ops::Range;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use synod_crypto::Sha256;
+use synod_crypto::{Sha256, Sha256Digest};
 use synod_datadir::DataDir;
+use synod_images::Blob;
+use synod_oci::Digest;
 use synod_sys::file::sync_directory;
 
 use super::trailer;
@@ -28,20 +30,27 @@ pub(super) fn write_trailer(data_dir: &DataDir, write: ByteSink<'_>) -> Result<u
     fs::create_dir_all(&directory)?;
     let mut total = 0;
     for entry in fs::read_dir(&directory)? {
-        let name = entry?.file_name();
-        let Some(name) = name.to_str().filter(|name| is_name(name)) else { continue };
+        let Ok(digest) = Digest::from_hex(&entry?.file_name().to_string_lossy()) else { continue };
+        let name = digest.hex();
         let path = directory.join(name);
         let mut file = match File::open(&path) {
             // The daemon has just collected this unused blob.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             file => file.with_context(|| format!("cannot read {}", path.display()))?,
         };
+        Blob::verify(file.try_clone()?, &digest).with_context(|| {
+            format!(
+                "cannot back up {}; delete it, and it is copied from another server",
+                path.display()
+            )
+        })?;
+        file.rewind()?;
         let len = file.metadata()?.len();
         let header = [name.as_bytes(), &len.to_be_bytes()].concat();
         write(&header)?;
-        copy_verified(&mut file, name, len, write)
-            .with_context(|| format!("cannot back up {}", path.display()))?;
-        total += header.len() as u64 + len;
+        let checksum = copy(&mut file, name, len, write)?;
+        write(&checksum)?;
+        total += (header.len() + checksum.len()) as u64 + len;
     }
     let footer = trailer::footer(total, TRAILER_MAGIC);
     write(&footer)?;
@@ -65,7 +74,7 @@ impl BackupBlobs {
             file.read_exact(&mut len)?;
             let (name, len) =
                 (String::from_utf8_lossy(&name).into_owned(), u64::from_be_bytes(len));
-            ensure!(is_name(&name), "the name of a blob is damaged");
+            ensure!(Digest::from_hex(&name).is_ok(), "the name of a blob is damaged");
             let offset = file.stream_position()?;
             copy_verified(&mut file, &name, len, &mut |_| Ok(()))?;
             entries.push((name, offset, len));
@@ -92,12 +101,17 @@ impl BackupBlobs {
     }
 }
 
-fn is_name(text: &str) -> bool {
-    text.len() == NAME_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+/// Copies a blob's content from a backup, and checks it against the checksum that follows it.
+fn copy_verified(from: &mut File, name: &str, len: u64, write: ByteSink<'_>) -> Result<()> {
+    let (checksum, mut expected) = (copy(from, name, len, write)?, Sha256Digest::default());
+    from.read_exact(&mut expected)?;
+    ensure!(checksum == expected, "blob {name} is damaged");
+    Ok(())
 }
 
-fn copy_verified(from: &mut File, name: &str, mut len: u64, write: ByteSink<'_>) -> Result<()> {
+fn copy(from: &mut File, name: &str, mut len: u64, write: ByteSink<'_>) -> Result<Sha256Digest> {
     let (mut hash, mut chunk) = (Sha256::default(), Vec::new());
+    hash.update(name.as_bytes());
     while len > 0 {
         chunk.resize(len.min(CHUNK_BYTES) as usize, 0);
         from.read_exact(&mut chunk).with_context(|| format!("blob {name} is incomplete"))?;
@@ -105,6 +119,5 @@ fn copy_verified(from: &mut File, name: &str, mut len: u64, write: ByteSink<'_>)
         write(&chunk)?;
         len -= chunk.len() as u64;
     }
-    ensure!(synod_base::hex(&hash.finish()) == name, "blob {name} is damaged");
-    Ok(())
+    Ok(hash.finish())
 }

@@ -125,6 +125,13 @@ fn workers_reconnect_to_restored_servers() {
     let backup = old.path("backup").display().to_string();
     old.ok(&["snapshot", "save", "--with-key", &backup]);
 
+    let mut bytes = fs::read(&backup).unwrap();
+    let footer = bytes.windows(16).position(|window| window == b"synod-blob-set-1").unwrap();
+    bytes[footer - 64] ^= 1;
+    let damaged = format!("{backup}.damaged");
+    fs::write(&damaged, bytes).unwrap();
+    old.run(["snapshot", "status", &damaged]).expect_stderr("is damaged");
+
     // The first restore keeps the address, and the second uses another machine.
     let (worker, new) = (cluster.node("w1"), TestNode::new("s2"));
     for server in [&old, &new] {
