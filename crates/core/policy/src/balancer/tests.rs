@@ -28,17 +28,6 @@ struct ModelEndpoint {
 
 proptest! {
     #[test]
-fn higher_rank_is_used_only_after_a_failure() {
-    let (all, now) = (addresses(2), Duration::ZERO);
-    let mut balancer = breaker(1, 50, &all);
-    let mut pick = |tried| balancer.pick_ranked(&all, &[1, 0], tried, now, 0).unwrap();
-    let first = pick(&[]);
-    assert_eq!([first.index, pick(&[]).index, pick(&all[1..]).index], [1, 1, 0]);
-    assert!(balancer.finish(&first, AttemptOutcome::Failure, now, now));
-    assert_eq!(balancer.pick_ranked(&all, &[1, 0], &[], now, 0).unwrap().index, 0);
-}
-
-#[test]
     fn ejection_matches_a_model(
         (percent, cap) in prop::sample::select(vec![(0, 0), (10, 1), (70, 2), (100, 3)]),
         steps in prop::collection::vec(
@@ -139,4 +128,15 @@ fn traffic_avoids_slow_and_failing_endpoints_until_they_recover() {
         assert_eq!(share(interval, |_| (1 << 40, Success)), 0, "hanging, {interval}");
     }
     assert!(share(50, |n| if n < 500 { (1, Failure) } else { (100, Success) }) >= 40);
+}
+
+#[test]
+fn higher_rank_is_used_only_after_a_failure() {
+    let (all, now) = (addresses(2), Duration::ZERO);
+    let mut balancer = breaker(1, 50, &all);
+    let mut pick = |tried| balancer.pick_ranked(&all, &[1, 0], tried, now, 0).unwrap();
+    let first = pick(&[]);
+    assert_eq!([first.index, pick(&[]).index, pick(&all[1..]).index], [1, 1, 0]);
+    assert!(balancer.finish(&first, AttemptOutcome::Failure, now, now));
+    assert_eq!(balancer.pick_ranked(&all, &[1, 0], &[], now, 0).unwrap().index, 0);
 }
