@@ -43,23 +43,24 @@ impl Standby<'_> {
         let Some(settings) = NodeSettings::load(self.data_dir.path())? else {
             return StoreHandle::open(self.data_dir, self.options, tasks).await.map(Some);
         };
-        let mut open = Box::pin(self.open_when_reachable(tasks));
-        tokio::select! {
-            opened = &mut open => return opened.map(Some),
-            () = interrupts.next() => {
-                restart_file::on_shutdown(self.data_dir);
-                return Ok(None);
-            }
-            // An ordinary start reports that it is ready only when its components run.
-            () = sleep(QUIET_WAIT) => {}
-        }
-        let opened = async {
+        let mut open = Box::pin(async {
             tokio::select! {
-                opened = open => Some(opened),
+                opened = self.open_when_reachable(tasks) => Some(opened),
                 () = removal::wait_without_store(self.data_dir) => None,
             }
+        });
+        let outcome = tokio::select! {
+            opened = &mut open => Some(opened),
+            () = interrupts.next() => {
+                restart_file::on_shutdown(self.data_dir);
+                None
+            }
+            // An ordinary start reports that it is ready only when its components run.
+            () = sleep(QUIET_WAIT) => {
+                self.serve_during(open, NodeState::Waiting, &settings.name, interrupts).await?
+            }
         };
-        match self.serve_during(opened, NodeState::Waiting, &settings.name, interrupts).await? {
+        match outcome {
             Some(Some(opened)) => opened.map(Some),
             Some(None) => {
                 tasks.cancel();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use synod_jobs::Assignment;
 use synod_placement::{Exit, InstanceStatus, ObservedInstance, Phase, local_restart};
 use tokio::sync::{OnceCell, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::launch::LaunchedInstance;
 use super::{DesiredMode, InstanceTask};
@@ -99,15 +99,21 @@ impl InstanceTask {
         let (delay, next) = local_restart(&assignment.job, ended)?;
         assignment.instance = Arc::new(next);
         let deadline = Instant::now() + delay;
-        while self.context.is_cut_off().await && *self.desired.borrow() < DesiredMode::Finish {
-            self.mark_unready();
-            self.report_status();
-            if Instant::now() >= deadline {
-                return self.restart.assignment.clone();
-            }
-            // Wake up during the backoff to check for the servers.
-            sleep_until(deadline.min(Instant::now() + RECHECK_INTERVAL)).await;
+        if !self.context.is_cut_off().await {
+            return None;
         }
-        None
+        self.mark_unready();
+        self.report_status();
+        let reconnected = async {
+            while self.context.is_cut_off().await {
+                // No event announces that the servers are back.
+                sleep(RECHECK_INTERVAL).await;
+            }
+        };
+        let is_due = timeout_at(deadline, reconnected).await.is_err();
+        self.restart
+            .assignment
+            .clone()
+            .filter(|_| is_due && *self.desired.borrow() < DesiredMode::Finish)
     }
 }
