@@ -135,15 +135,22 @@ impl<'a> RealNode<'a> {
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// Returns the processes whose command line or environment has this node's data directory.
+    /// Returns the processes that name this node's data directory, and the shims that write to it.
     fn processes(&self) -> Vec<i32> {
         let needle = self.data_dir.to_string_lossy();
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        pids.filter(|pid| {
-            ["cmdline", "environ"].iter().any(|file| read(*pid, file).contains(&*needle))
-        })
-        .collect()
+        let has_open_file = |pid: i32| {
+            let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+            files
+                .flat_map(|file| file.path().read_link())
+                .any(|path| path.starts_with(&self.data_dir))
+        };
+        let is_own = |pid: &i32| match read(*pid, "cmdline") {
+            command if command.ends_with("\0shim\0") => has_open_file(*pid),
+            command => command.contains(&*needle) || read(*pid, "environ").contains(&*needle),
+        };
+        pids.filter(is_own).collect()
     }
 
     /// The processes share one executable, so its pages count once, as in the largest process.

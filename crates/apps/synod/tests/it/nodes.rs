@@ -76,10 +76,21 @@ impl TestNode {
     /// Kills all processes, including those that others restart meanwhile.
     pub(crate) fn power_off(&self) {
         wait_until("the node's processes end", || {
-            let processes = self.processes();
-            processes.iter().for_each(|pid| kill(*pid, "KILL"));
+            let processes = [self.processes(), self.shims()].concat();
+            // Suspend all first, so that none reports or restarts another.
+            for signal in ["STOP", "KILL"] {
+                processes.iter().for_each(|pid| kill(*pid, signal));
+            }
             processes.is_empty()
         });
+    }
+
+    /// Finds shims by their stderr, since their arguments and variables name no data directory.
+    fn shims(&self) -> Vec<u32> {
+        let entries = fs::read_dir("/proc").unwrap().flatten().filter(|entry| {
+            entry.path().join("fd/2").read_link().is_ok_and(|log| log.starts_with(self.data_dir()))
+        });
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 }
 
