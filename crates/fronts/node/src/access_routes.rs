@@ -16,6 +16,7 @@ use synod_sys::clock::now_ms;
 use crate::tokens::{TokenRecord, TokenStore};
 
 const NAME_LEN_MAX: usize = 64;
+const TTL_MS_MAX: u64 = 100 * 366 * 86_400_000;
 
 #[derive(Clone)]
 pub(crate) struct AccessApi {
@@ -78,6 +79,10 @@ async fn add(
     JsonBody(AccessTokenBody { name, role, ttl_ms }): JsonBody<AccessTokenBody>,
 ) -> Result<Json<AccessTokenInfo>, Problem> {
     check_name(&name)?;
+    if ttl_ms.is_some_and(|ttl| ttl > TTL_MS_MAX) {
+        let detail = "the lifetime exceeds 100 years; omit it for a token that does not expire";
+        return Err(Problem::new(ProblemKind::InvalidBody, detail));
+    }
     let role = UserRole::parse(&role).ok_or_else(|| {
         let detail = format!("unknown role {role:?}; use viewer, operator or admin");
         Problem::new(ProblemKind::InvalidBody, detail)
@@ -86,7 +91,7 @@ async fn add(
     let token = AccessToken::create(ca_digest, server_addresses(&api.peers))
         .map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
     let created_ms = now_ms();
-    let expires_ms = ttl_ms.map(|ttl| created_ms.saturating_add(ttl));
+    let expires_ms = ttl_ms.map(|ttl| created_ms + ttl);
     let record = TokenRecord { name, role, digest: token.digest(), created_ms, expires_ms };
     if !api.tokens.add(&record).await? {
         let name = record.name;

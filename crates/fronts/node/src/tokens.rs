@@ -50,11 +50,12 @@ impl TokenStore {
     /// Returns the unexpired token with this digest. It works without a quorum, so that users can
     /// investigate an outage.
     pub(crate) async fn authenticate(&self, digest: &str) -> Result<Option<TokenRecord>, Error> {
-        let records = match timeout(QUORUM_TIMEOUT, self.list(Consistency::Linearizable)).await {
-            Ok(Ok(records)) => records,
-            _ => self.list(Consistency::Serializable).await?,
+        let find = |all: Vec<TokenRecord>| all.into_iter().find(|record| record.digest == digest);
+        let found = match timeout(QUORUM_TIMEOUT, self.list(Consistency::Linearizable)).await {
+            Ok(Ok(records)) => find(records),
+            // A missing token may be newer than this member's state.
+            _ => Some(find(self.list(Consistency::Serializable).await?).ok_or(Error::Busy)?),
         };
-        let found = records.into_iter().find(|record| record.digest == digest);
         Ok(found.filter(|record| record.expires_ms.is_none_or(|expiry| now_ms() < expiry)))
     }
 

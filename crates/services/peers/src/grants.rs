@@ -81,13 +81,14 @@ impl NodeGrants {
         matches!(self.owner(node, app, id).await, Ok(Some(owner)) if owner.node == node)
     }
 
-    pub async fn has_job(&self, node: &str, app: &str, service: &str) -> bool {
-        let prefix = keys::instance(app, service);
-        self.any(prefix, &|owner| owner.node == node && owner.service == service).await
-    }
-
     pub async fn has_app(&self, node: &str, app: &str) -> bool {
-        self.any(keys::instances(app), &|owner| owner.node == node).await
+        let prefix = keys::instances(app);
+        let is_own = |owner: &InstanceOwner| owner.node == node;
+        let is_cached = (self.owners.read().range(prefix.clone()..))
+            .take_while(|(key, _)| key.starts_with(&prefix))
+            .any(|(_, owner)| is_own(owner));
+        is_cached
+            || self.read(KeyRange::prefix(prefix)).await.is_ok_and(|all| all.iter().any(is_own))
     }
 
     /// Returns the jobs that have an instance on `node`. An assignment of the last moments may be
@@ -99,14 +100,6 @@ impl NodeGrants {
         let own: BTreeSet<_> = own.map(|owner| keys::job(&owner.app, &owner.service)).collect();
         let jobs = all.kvs.iter().filter(|kv| own.contains(&kv.key.to_text_lossy()));
         Ok(jobs.filter_map(|kv| keys::decode(kv).ok()).collect())
-    }
-
-    async fn any(&self, prefix: String, matches: &(dyn Fn(&InstanceOwner) -> bool + Sync)) -> bool {
-        let is_cached = (self.owners.read().range(prefix.clone()..))
-            .take_while(|(key, _)| key.starts_with(&prefix))
-            .any(|(_, owner)| matches(owner));
-        is_cached
-            || self.read(KeyRange::prefix(prefix)).await.is_ok_and(|all| all.iter().any(matches))
     }
 
     async fn read(&self, range: KeyRange) -> Result<Vec<InstanceOwner>, Error> {

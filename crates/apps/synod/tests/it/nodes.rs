@@ -1,5 +1,6 @@
 //! Clusters of several nodes on loopback.
 
+mod access;
 mod apps;
 mod autonomy;
 mod deploying;
