@@ -36,6 +36,8 @@ use crate::values::{FILES_VARIABLE, ResolvedValues, ValueDirectory};
 /// The longest wait for addresses that are injected into every instance, but that the manifest does
 /// not reference.
 const OPTIONAL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same wait in a cluster, where the gateways of all nodes record their addresses at once.
+const CLUSTER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A started instance's shim connection, initial status and record.
 pub(super) type LaunchedInstance = (ShimLink, ShimStatus, AssignmentRecord);
@@ -229,7 +231,9 @@ impl InstanceTask {
         user: Option<&SystemUser>,
     ) -> Option<(Vec<String>, BTreeMap<String, String>)> {
         let mut addresses = self.context.addresses.clone();
-        let optional_deadline = Instant::now() + OPTIONAL_ADDRESS_TIMEOUT;
+        let is_cluster = self.context.programs.is_some();
+        let timeout = if is_cluster { CLUSTER_ADDRESS_TIMEOUT } else { OPTIONAL_ADDRESS_TIMEOUT };
+        let optional_deadline = Instant::now() + timeout;
         let api_variables = self.token.as_ref().map(InstanceToken::environment).unwrap_or_default();
         loop {
             let address_book = addresses.borrow_and_update().clone();
