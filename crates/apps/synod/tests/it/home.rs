@@ -71,6 +71,7 @@ impl TestHome {
         command
             .env("SYNOD_DATA_DIR", self.data_dir())
             .env("SYNOD_GATEWAY_PORT", "0")
+            .env("XDG_CONFIG_HOME", self.path(".config"))
             .env("NO_COLOR", "1")
             .current_dir(self.dir.path())
             .stdin(Stdio::null());
@@ -256,7 +257,7 @@ impl CliOutput {
 }
 
 /// Returns the path of the scriptable test service, `examples/test_service.rs`.
-fn test_service_path() -> PathBuf {
+pub(crate) fn test_service_path() -> PathBuf {
     let binary = Path::new(env!("CARGO_BIN_EXE_synod"));
     let dir = binary.parent().expect("a binary is in a directory");
     let path = dir.join("examples").join("test_service");

@@ -45,6 +45,7 @@ mod member_discovery;
 mod metrics;
 mod migrate;
 mod misbehaving;
+mod nodes;
 mod operating;
 mod otlp;
 mod output;

@@ -6,6 +6,7 @@ mod autonomy;
 mod deploying;
 mod joining;
 mod observing;
+mod operating;
 mod placement;
 mod traffic;
 

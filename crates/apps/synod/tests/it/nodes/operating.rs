@@ -1,0 +1,103 @@
+//! `synod node` and `synod data`.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{TestCluster, TestNode};
+
+/// `db` appends to a file at each start, and serves the file's contents as `$STARTS`.
+const APP: &str = r#"
+app = "notes"
+
+[service.db]
+artifact = "dist"
+run = ["sh", "db.sh"]
+ports = { http = "auto" }
+data = "db"
+
+[service.web]
+artifact = "dist"
+run = "./service"
+ports = { http = "auto" }
+"#;
+const DB_SCRIPT: &str =
+    r#"printf x >> "$SYNOD_DATA/starts"; STARTS=$(cat "$SYNOD_DATA/starts") exec ./service"#;
+
+/// Starts a server and a worker, with all instances on the worker.
+fn cluster_with_app() -> TestCluster {
+    let cluster = TestCluster::start(1, 1);
+    let server = cluster.node("s1");
+    let manifest = server.portable_manifest(APP);
+    fs::write(server.path("dist/db.sh"), DB_SCRIPT).unwrap();
+    server.ok(&["node", "cordon", "s1"]);
+    server.up(&manifest);
+    server.ok(&["node", "uncordon", "s1"]);
+    cluster
+}
+
+#[track_caller]
+fn refuses(server: &TestNode, command: &str, code: i32, reason: &str) {
+    let output = server.run(command.split(' '));
+    output.expect_code(code);
+    output.expect_stderr(reason);
+}
+
+/// Starts `db`, and returns the number of starts that its directory has recorded.
+fn start_db(server: &TestNode) -> usize {
+    server.up(&server.path("app.toml"));
+    let (status, starts) = server.get("db.notes.localhost", "/env/STARTS");
+    assert_eq!(status, 200, "{starts}");
+    starts.trim().len()
+}
+
+#[test]
+fn a_node_is_removed_once_its_instances_and_data_have_moved() {
+    let cluster = cluster_with_app();
+    let server = cluster.node("s1");
+    server.ok(&["node", "label", "w1", "zone=a", "disk=ssd"]);
+    assert_eq!(server.json(&["node", "label", "w1", "disk-"])["labels"], json!({ "zone": "a" }));
+    refuses(server, "node show w9", 3, "there is no node");
+    refuses(server, "node drain w1", 4, "notes/db slot 0");
+    refuses(server, "node remove w1", 4, "notes/db slot 0");
+    refuses(server, "data move db --to s1", 4, "synod stop notes/db");
+
+    server.ok(&["stop", "db"]);
+    assert!(
+        server
+            .ok(&["data", "move", "db", "--to", "s1"])
+            .contains("node w1 keeps the previous copy")
+    );
+    assert_eq!(start_db(server), 2);
+
+    refuses(server, "node remove w1", 4, "synod node drain w1");
+    assert_eq!(server.json(&["node", "drain", "w1"])["instances"], json!([]));
+    server.ok(&["node", "remove", "w1"]);
+    assert_eq!(server.get("web.notes.localhost", "/pid").0, 200);
+    refuses(server, "node remove s1 --force", 4, "only live server");
+}
+
+#[test]
+fn an_export_replaces_the_data_of_a_removed_node() {
+    let cluster = cluster_with_app();
+    let server = cluster.node("s1");
+    server.ok(&["stop", "db"]);
+    server.ok(&["data", "export", "db", "db.tar"]);
+    let archive = fs::read(server.path("db.tar")).unwrap();
+    for len in [0, 512, 1030, archive.len() - 1024] {
+        fs::write(server.path("short.tar"), &archive[..len]).unwrap();
+        refuses(server, "data import db short.tar", 4, "nothing was changed");
+    }
+    assert_eq!(start_db(server), 2);
+
+    server.ok(&["node", "remove", "w1", "--force"]);
+    assert_eq!(server.json(&["data", "ls"])["slots"][0]["node"], "w1");
+    refuses(server, "data import db db.tar", 4, "--to NODE");
+    server.ok(&["data", "import", "db", "db.tar", "--to", "s1"]);
+    assert_eq!(start_db(server), 2, "the archive has one start");
+
+    refuses(server, "data release db", 4, "synod stop");
+    server.ok(&["stop", "db"]);
+    server.ok(&["data", "release", "db"]);
+    assert_eq!(start_db(server), 1);
+}
