@@ -27,6 +27,7 @@ impl OperationPart for ServiceName {}
 impl<T> OperationPart for State<T> {}
 
 // These are untyped, so the route table describes them.
+impl OperationPart for axum::body::Body {}
 impl OperationPart for Bytes {}
 impl OperationPart for HeaderMap {}
 impl OperationPart for RawBody {}
