@@ -70,6 +70,7 @@ pub struct ReconcilePlan {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "large plans consist of `Create`")]
 pub enum ReconcileAction {
     /// Creates an instance, which is either held or started at once.
     Create(Instance),

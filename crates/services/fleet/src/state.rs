@@ -40,7 +40,7 @@ impl FleetState {
             let key = kv.key.to_text_lossy();
             match ObjectKey::parse(&kv.key) {
                 Some(ObjectKey::Instance { .. }) => {
-                    state.instances.extend(keys::decode::<Instance>(&kv))
+                    state.instances.extend(keys::decode::<Instance>(&kv));
                 }
                 Some(ObjectKey::Job { app, service }) => {
                     let job = keys::decode(&kv).map(|job| (service.to_owned(), job));

@@ -23,6 +23,7 @@ pub trait OperationPart {
 impl OperationPart for AppName {}
 impl<T> OperationPart for axum::Extension<T> {}
 impl<T> OperationPart for Path<T> {}
+impl<T> OperationPart for Result<Path<T>, axum::extract::rejection::PathRejection> {}
 impl OperationPart for ServiceName {}
 impl<T> OperationPart for State<T> {}
 

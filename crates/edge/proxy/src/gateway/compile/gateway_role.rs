@@ -24,7 +24,7 @@ impl GatewayRole {
         let gateways = mirror.node_records().values().filter(|node| node.is_gateway());
         let live = gateways.filter(|node| mirror.is_live(&node.name) || own == Some(node));
         let gateway_count = u32::try_from(live.count().max(1)).unwrap_or(u32::MAX);
-        Self { is_gateway: own.is_some_and(|node| node.is_gateway()), gateway_count }
+        Self { is_gateway: own.is_some_and(synod_nodes::NodeRecord::is_gateway), gateway_count }
     }
 
     /// Returns whether only another node can apply the policies of `route`.

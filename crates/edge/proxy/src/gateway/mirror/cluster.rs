@@ -139,7 +139,7 @@ impl StoreMirror {
     pub(in crate::gateway) fn tunnel_table(&self) -> TunnelTable {
         let Some(own) = self.own_record() else { return TunnelTable::default() };
         let with_containers = self.apps.iter().filter(|(_, record)| {
-            record.app.services.values().any(|service| service.has_private_network())
+            record.app.services.values().any(synod_spec::Service::has_private_network)
         });
         TunnelTable {
             own_id: own.id.clone(),
