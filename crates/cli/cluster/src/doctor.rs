@@ -53,10 +53,13 @@ pub fn run(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-/// Returns the directory that has the store. A server keeps it in a subdirectory.
-fn member_directory(directory: &Path) -> Result<PathBuf> {
+/// Checks the store in a data directory. A server keeps it in a subdirectory.
+fn check_store(directory: &Path) -> Result<Vec<DoctorFinding>> {
     let member = ServerMember::find(&DataDir::resolve(Some(directory.to_owned()))?)?;
-    Ok(member.as_ref().map_or(directory, |member| member.data_dir().path()).to_owned())
+    let Some(member) = member else { return disk::check(directory) };
+    let mut findings = disk::check(member.data_dir().path())?;
+    findings.iter_mut().for_each(nodes::adapt_remedy);
+    Ok(findings)
 }
 
 async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
@@ -65,7 +68,7 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
     let findings =
         match (&args.directory, args.roster.clone().or(default_roster.map(PathBuf::from))) {
             _ if args.containers => containers::check(CheckState::Bad),
-            (Some(directory), _) => disk::check(&member_directory(directory)?)?
+            (Some(directory), _) => check_store(directory)?
                 .into_iter()
                 .chain(secrets::check_key_file(directory))
                 .collect(),

@@ -4,6 +4,7 @@ use anyhow::Error;
 use synod_cli_session::{CliSession, block_on};
 use synod_datadir::StoreChoice;
 use synod_diagnose::doctor::cluster::{NO_QUORUM_REMEDY, describe_lost_quorum};
+use synod_diagnose::doctor::nodes::NO_SERVERS_REMEDY;
 use synod_enroll::ServerMember;
 use synod_operation::{Failure, FailureKind, kind_of};
 
@@ -27,10 +28,8 @@ pub fn explain(session: &CliSession, error: Error) -> Error {
 
 /// Replaces the remedy on a server, whose member is not started by hand.
 pub(crate) fn adapt_remedy(session: &CliSession, cause: &str) -> String {
-    const REMEDY: &str = "Start the missing servers. If they are permanently lost, run `synod \
-                          snapshot save --with-key FILE` here, and restore the cluster from that file";
     match ServerMember::find(&session.data_dir) {
-        Ok(Some(_)) => cause.replace(NO_QUORUM_REMEDY, REMEDY),
+        Ok(Some(_)) => cause.replace(NO_QUORUM_REMEDY, NO_SERVERS_REMEDY),
         _ => cause.to_owned(),
     }
 }

@@ -185,7 +185,12 @@ impl Agent {
             tasks.spawn(TaskKind::long_running("node-lease"), async move {
                 renewed_lease.keep_alive().await;
             });
-            let node = register_node(options.node.clone(), lease.clone(), writer.clone());
+            let node = register_node(
+                options.node.clone(),
+                options.servers.is_some(),
+                lease.clone(),
+                writer.clone(),
+            );
             tasks.spawn(TaskKind::long_running("node-record"), node);
             let status_queue = statuses.clone();
             tasks.spawn(TaskKind::long_running("statuses"), async move {
@@ -526,13 +531,18 @@ fn network_id() -> Option<String> {
 }
 
 /// Writes the node's record under its lease, and again whenever the lease is replaced.
-async fn register_node(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
+async fn register_node(
+    name: String,
+    is_cluster: bool,
+    lease: Arc<NodeLease>,
+    writer: StatusWriter,
+) {
     let containment = synod_sys::cgroup::containment().to_string();
     let mut attributes = BTreeMap::from([
         ("containment".to_owned(), containment),
         ("os".to_owned(), std::env::consts::OS.to_owned()),
     ]);
-    attributes.extend(crate::node_attributes::machine_attributes());
+    attributes.extend(crate::node_attributes::machine_attributes(is_cluster));
     attributes.extend(network_id().map(|id| (Node::NETWORK.to_owned(), id)));
     let node = Node { name, eligible: true, capacity: NODE_CAPACITY, attributes };
     let mut current = lease.subscribe();

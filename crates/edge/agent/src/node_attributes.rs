@@ -4,10 +4,14 @@ use synod_oci::Platform;
 use synod_placement::Node;
 
 /// Returns the node's architecture, size and release. A size that is unknown is omitted.
-pub(crate) fn machine_attributes() -> impl Iterator<Item = (String, String)> {
+///
+/// Outside a cluster, the architecture keeps the spelling of earlier releases, such as `x86_64`.
+pub(crate) fn machine_attributes(is_cluster: bool) -> impl Iterator<Item = (String, String)> {
+    let architecture =
+        if is_cluster { Platform::host().architecture } else { std::env::consts::ARCH.to_owned() };
     let cores = std::thread::available_parallelism().ok();
     let attributes = [
-        (Node::ARCHITECTURE, Some(Platform::host().architecture)),
+        (Node::ARCHITECTURE, Some(architecture)),
         (Node::CPU_MILLIS, cores.map(|cores| (cores.get() * 1000).to_string())),
         (Node::MEMORY_BYTES, total_memory().map(|bytes| bytes.to_string())),
         (Node::VERSION, Some(env!("CARGO_PKG_VERSION").to_owned())),

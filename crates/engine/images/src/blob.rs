@@ -18,7 +18,7 @@ use crate::error::{ImageError, Result, at, verify};
 use crate::helper::repack_as_owner;
 use crate::store::{ImageStore, layer_name};
 use crate::stream;
-use crate::unpack::{ArchiveKind, ensure_space};
+use crate::unpack::{ArchiveKind, DISK_FULL, ensure_space};
 use crate::writer::ImageWriter;
 
 /// The length of a digest in hexadecimal.
@@ -70,6 +70,12 @@ impl Blob {
     /// Fails if writing `size` more bytes of a blob to `directory` would nearly fill the disk.
     pub fn check_space(directory: &Path, size: u64) -> io::Result<()> {
         ensure_space(directory, size)
+    }
+
+    /// Also checks the text, because the errors of the unpacking process have no kind.
+    #[must_use]
+    pub fn is_space_error(error: &io::Error) -> bool {
+        error.kind() == io::ErrorKind::StorageFull || error.to_string().contains(DISK_FULL)
     }
 }
 

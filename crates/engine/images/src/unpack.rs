@@ -83,12 +83,14 @@ pub(crate) fn unpack(
     Ok(())
 }
 
+pub(crate) const DISK_FULL: &str = "the disk is almost full";
+
 /// Fails if `size` more bytes would nearly fill the disk.
 pub(crate) fn ensure_space(directory: &Path, size: u64) -> io::Result<()> {
     if synod_sys::file::has_free_space(directory, size + RESERVED_BYTES) {
         return Ok(());
     }
-    Err(io::Error::other("the disk is almost full; try `synod image prune --all`"))
+    Err(io::Error::other(format!("{DISK_FULL}; try `synod image prune --all`")))
 }
 
 /// Fails once the tar reader has consumed more than the caller allows.

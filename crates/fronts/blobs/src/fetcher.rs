@@ -58,22 +58,18 @@ impl ProgramSource for ProgramFetcher {
             let _turn = self.renew(&root).lock_owned().await;
             let store = self.store.clone();
             let writer = blocking(move || Ok(store.writer()?)).await?;
-            match job.spec.image() {
-                _ if self.is_present(&root) => return Ok(()),
-                Some(image) if image.node_pull.is_some() => {
-                    (self.pull)(writer, job.clone()).await?
-                }
-                Some(_) => self.fetch_image(writer, &root).await?,
-                None => {
-                    let blob = self.download(&writer, &mut self.servers(), &root).await?;
-                    blocking(move || Ok(writer.import_artifact(blob)?)).await?;
-                }
+            if self.is_present(&root) {
+                return Ok(());
             }
+            let fetched = self.fetch_program(writer, job, &root).await;
             self.renew(&root);
-            if let Err(error) = self.prune().await {
+            // On a full disk, the next attempt needs the space.
+            if fetched.as_ref().err().is_none_or(Blob::is_space_error)
+                && let Err(error) = self.prune().await
+            {
                 tracing::warn!(%error, "failed to remove unused images and artifacts");
             }
-            Ok(())
+            fetched
         })
     }
 }
@@ -109,6 +105,18 @@ impl ProgramFetcher {
         servers
             .sort_by_key(|it| (it.name != own, Digest::of(format!("{own}{}", it.id).as_bytes())));
         servers
+    }
+
+    async fn fetch_program(&self, writer: ImageWriter, job: &Job, root: &Digest) -> io::Result<()> {
+        match job.spec.image() {
+            Some(image) if image.node_pull.is_some() => (self.pull)(writer, job.clone()).await,
+            Some(_) => self.fetch_image(writer, root).await,
+            None => {
+                let blob = self.download(&writer, &mut self.servers(), root).await?;
+                blocking(move || Ok(writer.import_artifact(blob)?)).await?;
+                Ok(())
+            }
+        }
     }
 
     async fn fetch_image(&self, writer: ImageWriter, root: &Digest) -> io::Result<()> {

@@ -45,7 +45,7 @@ async fn replicate(
 }
 
 async fn repair(State(server): ServerState) -> Result<Json<()>, Problem> {
-    server.repair().await.map(|_| Json(())).map_err(problem)
+    server.repair().await.map(Json).map_err(problem)
 }
 
 async fn upload(

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use synod_http_client::ClientBody;
+use synod_images::Blob;
 use synod_nodes::NodeRecord;
 use synod_oci::Digest;
 use synod_peers::{NodeGrants, Peers};
@@ -129,8 +130,8 @@ impl BlobServer {
         Ok(())
     }
 
-    /// Copies the blobs of apps and releases that this server lacks. Returns all blobs in use.
-    pub(crate) async fn repair(&self) -> io::Result<BTreeSet<Digest>> {
+    /// Copies the blobs of apps and releases that this server lacks.
+    pub(crate) async fn repair(&self) -> io::Result<()> {
         let roots = used_roots(&self.releases).await?;
         let mut known = BTreeSet::new();
         // A copied manifest names a configuration, which names layers.
@@ -139,7 +140,7 @@ impl BlobServer {
             let (used, stored) =
                 blocking(move || Ok((blobs.reachable(roots)?, blobs.list()?))).await?;
             if used.is_subset(&known) {
-                return Ok(known);
+                return Ok(());
             }
             self.gather(Vec::from_iter(&(&used - &known) - &stored)).await?;
             known.extend(used);
@@ -149,8 +150,17 @@ impl BlobServer {
     async fn keep_repairing(self: Arc<Self>) {
         loop {
             let round = async {
-                let (used, blobs) = (self.repair().await?, self.blobs.clone());
-                blocking(move || blobs.remove_unused(&used, SystemTime::now())).await
+                // A repair that has failed on a full disk needs the space.
+                let repaired = self.repair().await;
+                let (roots, blobs) = (used_roots(&self.releases).await?, self.blobs.clone());
+                match repaired {
+                    Err(error) if !Blob::is_space_error(&error) => Err(error),
+                    _ => blocking(move || {
+                        blobs.remove_unused(&blobs.reachable(roots)?, SystemTime::now())
+                    })
+                    .await
+                    .and(repaired),
+                }
             };
             let result = round.await;
             if let Err(error) = &result {

@@ -78,9 +78,8 @@ pub(crate) async fn deploy(
     mut request: DeployRequest,
     jobs: &Jobs,
 ) -> Result<ApplyPlan, Problem> {
-    if let Some(previous) = existing_data::keep_paths(api, &mut request.params).await? {
-        existing_data::bind(api, &previous).await?;
-    }
+    let history = existing_data::keep_paths(api, &mut request.params).await?;
+    let obsolete_bindings = existing_data::bind(api, &request.params.app, &history).await?;
     let apply = &request.params;
     check_support(api, &apply.app).await?;
     let is_exiting = api.is_exiting().read().await;
@@ -103,6 +102,7 @@ pub(crate) async fn deploy(
     }
     let notes = notes(api, &apply.app).await;
     let mut plan = api.deployer().apply(jobs, &request).await?;
+    existing_data::delete_bindings(api.store(), obsolete_bindings).await;
     plan.notes.extend(notes);
     // Start new subscriptions before responding, so that they receive every event published
     // afterwards.

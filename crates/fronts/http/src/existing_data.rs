@@ -1,4 +1,6 @@
-//! Keeps a service with its data when it becomes relocated, as after `synod cluster init`.
+//! Keeps a service with its data when it is renamed, or relocated as after `synod cluster init`.
+
+mod successors;
 
 use synod_controller::{VersionedRecord, list};
 use synod_jobs::{AppReadError, ApplyParams, DataBinding};
@@ -8,24 +10,36 @@ use synod_spec::{App, NODE_DIR, Service};
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, Op, Put, Revision, SYNOD, Txn};
 
 use crate::api::AdminApi;
+pub(crate) use successors::delete_bindings;
+use successors::has_data;
 
-/// Gives the services of `params` the `data` paths that they already use. Returns the previous
-/// manifest, or `None` for a new app and outside a cluster.
+/// Gives the services of `params` the `data` paths that they already use. Returns the earlier
+/// manifests that matter, newest first. There are none for a new app and outside a cluster.
 pub(crate) async fn keep_paths(
     api: &AdminApi,
     params: &mut ApplyParams,
-) -> Result<Option<App>, Problem> {
+) -> Result<Vec<App>, Problem> {
     if !params.app.services.values().any(Service::has_local_data)
         || first_server(api).await?.is_none()
     {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let (name, releases) = (&params.app.name, api.deployer().releases());
     let previous = match api.jobs().app(name).await {
-        Err(AppReadError::NotFound(_)) if releases.list(name).await?.is_empty() => return Ok(None),
+        Err(AppReadError::NotFound(_)) if releases.list(name).await?.is_empty() => {
+            return Ok(Vec::new());
+        }
         Err(AppReadError::NotFound(_)) => releases.get(name, None).await?.manifest.app,
         previous => previous?,
     };
+    let gains_data = |name: &String| has_data(&params.app, name) && !has_data(&previous, name);
+    let mut history = vec![previous.clone()];
+    if params.app.services.keys().any(gains_data) {
+        for release in releases.list(name).await? {
+            history.push(releases.get(name, Some(release.number)).await?.manifest.app);
+        }
+    }
+    let previous = with_predecessors(previous, &params.app, &history);
     match inherit_paths(&mut params.app, &previous).first().filter(|_| !params.force) {
         Some(change) => {
             let detail = format!(
@@ -34,8 +48,26 @@ pub(crate) async fn keep_paths(
             );
             Err(Problem::new(ProblemKind::AppOnOtherNode, detail))
         }
-        None => Ok(Some(previous)),
+        None => Ok(history),
     }
+}
+
+/// Adds the earlier form of each service that `app` renames or brings back with the same relative
+/// `data` path.
+fn with_predecessors(mut previous: App, app: &App, history: &[App]) -> App {
+    let root = App::relocated_data_root(&app.name);
+    let path = |service: &Service| service.data.as_ref().map(ToString::to_string);
+    for (name, new) in &app.services {
+        let Some(to) = path(new).filter(|_| !has_data(&previous, name)) else { continue };
+        let Some(relative) = to.strip_prefix(&root) else { continue };
+        let removed = previous.services.values().filter(|old| !has_data(app, &old.name));
+        let earlier = history.iter().filter_map(|manifest| manifest.services.get(name));
+        let matches = |old: &&Service| path(old).is_some_and(|from| from.ends_with(relative));
+        if let Some(old) = removed.chain(earlier).find(matches).cloned() {
+            previous.services.insert(name.clone(), old);
+        }
+    }
+    previous
 }
 
 /// Describes the services whose directory would change for a reason that the manifest may not show.
@@ -70,9 +102,21 @@ fn inherit_paths(app: &mut App, previous: &App) -> Vec<String> {
     changes
 }
 
+/// Binds the slots of `app` whose data exists. Returns the keys for [`delete_bindings`].
+pub(crate) async fn bind(
+    api: &AdminApi,
+    app: &App,
+    history: &[App],
+) -> Result<Vec<String>, Problem> {
+    if let Some(previous) = history.first() {
+        bind_to_first_server(api, previous).await?;
+    }
+    successors::bind(api.store(), app, history).await
+}
+
 /// Binds the data of an app that has been down since before `synod cluster init` to the first
 /// server. The control loop has bound the data of all other apps.
-pub(crate) async fn bind(api: &AdminApi, previous: &App) -> Result<(), Problem> {
+async fn bind_to_first_server(api: &AdminApi, previous: &App) -> Result<(), Problem> {
     if api.jobs().running_jobs(&previous.name).await?.is_some() {
         return Ok(());
     }

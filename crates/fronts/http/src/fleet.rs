@@ -104,7 +104,9 @@ fn problem(error: FleetError) -> Problem {
         E::Member(error) => return error.into(),
         E::NodeNotFound(_) => ProblemKind::NodeNotFound,
         E::NotCluster => ProblemKind::Unsupported,
-        E::NotDeployed(_) | E::Pinned(_) | E::Running(_) => ProblemKind::DataConflict,
+        E::DaemonHasData { .. } | E::NotDeployed(_) | E::Pinned(_) | E::Running(_) => {
+            ProblemKind::DataConflict
+        }
         E::SlotNotFound(_) => ProblemKind::DataNotFound,
         E::Store(error) => return error.into(),
     };

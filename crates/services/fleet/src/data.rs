@@ -1,6 +1,6 @@
 //! Finds the slots that a data command must change together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use synod_jobs::{DataBinding, DataSlot, keys};
 use synod_nodes::NodeRecord;
@@ -17,6 +17,10 @@ pub struct DataGroup {
     /// The node with the data, unless it was removed.
     pub node: Option<NodeRecord>,
     pub node_is_live: bool,
+    /// Whether the app runs without this service. Another service may use the directories now.
+    pub is_orphaned: bool,
+    /// For a daemon, the slot of each node.
+    daemon_slots: BTreeMap<String, u32>,
     /// The services that use the data, or may start to.
     running: BTreeSet<String>,
     /// These fail once a service has been started or a binding has changed.
@@ -31,11 +35,19 @@ impl DataGroup {
             slots: Vec::new(),
             node: state.records.get(node).cloned(),
             node_is_live: state.live.contains_key(node),
+            is_orphaned: state.jobs.contains_key(&slot.app)
+                && state.job(&slot.app, &slot.service).is_none(),
+            daemon_slots: BTreeMap::new(),
             running: BTreeSet::new(),
             conditions: Vec::new(),
         };
         group.add(state, BoundSlot::new(slot, node));
         let Some(job) = state.job(&slot.app, &slot.service) else { return Ok(group) };
+        if job.spec.place.per_node {
+            let own =
+                state.bound_slots().filter(|it| it.app == slot.app && it.service == slot.service);
+            group.daemon_slots = own.map(|it| (it.node, it.slot)).collect();
+        }
         let services: Vec<_> = state.jobs[&slot.app].values().map(|job| &job.spec).collect();
         for (service, number) in data_group(&services, &job.spec, slot.slot) {
             let other = DataSlot { app: slot.app.clone(), service: service.into(), slot: number };
@@ -75,9 +87,13 @@ impl DataGroup {
         Err(FleetError::Running(self.running.iter().cloned().collect()))
     }
 
-    /// Fails unless the services could run on another node. Only their jobs tell that, and which
+    /// Fails unless the services could run on `node`. Only their jobs tell that, and which
     /// slots share the data.
-    pub fn check_movable(&self) -> Result<(), FleetError> {
+    pub fn check_movable(&self, node: &str) -> Result<(), FleetError> {
+        if let Some(&slot) = self.daemon_slots.get(node) {
+            let service = self.requested().service.clone();
+            return Err(FleetError::DaemonHasData { service, node: node.to_owned(), slot });
+        }
         self.slots.iter().try_for_each(|(BoundSlot { app, service, .. }, job)| match job {
             None => Err(FleetError::NotDeployed(format!("{app}/{service}"))),
             Some(Job { environment: Some(_), .. }) => {

@@ -10,6 +10,11 @@ pub enum FleetError {
     #[error(transparent)]
     Corrupt(#[from] CorruptValueError),
     #[error(
+        "{service} is a daemon with its own data on node {node}; to replace that, use \
+         `synod data import --slot {slot}`"
+    )]
+    DaemonHasData { service: String, node: String, slot: u32 },
+    #[error(
         "node {node} has the data of {}; move it with `synod data move`, or pass --force to leave \
          it there",
         slots.join(", ")

@@ -117,7 +117,7 @@ impl FleetApi {
         let Some(name) = params.to.filter(|name| *name != group.requested().node) else {
             return current_node(group).cloned();
         };
-        group.check_movable().map_err(problem)?;
+        group.check_movable(&name).map_err(problem)?;
         Ok(self.fleet.node(&name).await.map_err(problem)?.record)
     }
 
@@ -138,13 +138,16 @@ impl FleetApi {
         if target.name != group.requested().node {
             self.fleet.bind(group, Some(&target.name)).await.map_err(problem)?;
             notes.extend(self.retire(group).await);
+            notes
+                .push("take a new backup of the cluster: older ones name the previous node".into());
         }
         Ok(change(group, Some(target.name.clone()), notes))
     }
 
     /// Renames the directories on the previous node, so that no later instance starts on them.
     async fn retire(&self, group: &DataGroup) -> Vec<String> {
-        if let Ok(node) = current_node(group)
+        if !group.is_orphaned
+            && let Ok(node) = current_node(group)
             && let Ok(response) = self.send(node, Method::DELETE, group, ClientBody::empty()).await
         {
             return kept_copies(node, response).await;

@@ -8,7 +8,11 @@ use synod_client::AdminClient;
 use tokio::time::timeout;
 
 use super::DoctorFinding;
+use super::cluster::NO_QUORUM_REMEDY;
 use crate::disks;
+
+pub const NO_SERVERS_REMEDY: &str = "Start the missing servers. If they are permanently lost, run \
+     `synod snapshot save --with-key FILE` on a survivor, and restore the cluster from that file";
 
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,6 +36,11 @@ pub async fn check(client: &AdminClient) -> Vec<DoctorFinding> {
 /// Replaces the commands for standalone members in a finding about the servers' store.
 pub fn adapt_remedy(finding: &mut DoctorFinding) {
     for (standalone, for_servers) in [
+        (NO_QUORUM_REMEDY, NO_SERVERS_REMEDY),
+        (
+            "`synod server --force-new-cluster` recovers up to that entry",
+            "restore a backup of the cluster",
+        ),
         ("`synod server --join ADDRESS`", "`synod cluster token --server`"),
         ("`synod server --join`", "`synod cluster token --server`"),
         ("`synod member remove", "`synod node remove"),

@@ -78,6 +78,19 @@ fn a_node_is_removed_once_its_instances_and_data_have_moved() {
 }
 
 #[test]
+fn joining_under_the_name_of_a_removed_data_node_needs_adopt_data() {
+    let cluster = cluster_with_app();
+    let (server, worker) = (cluster.node("s1"), cluster.node("w1"));
+    server.ok(&["node", "remove", "w1", "--force"]);
+    worker.ok(&["cluster", "leave"]);
+
+    let token = server.ok(&["cluster", "token"]);
+    TestNode::new("w1").enter(&["join", &token]).expect_stderr("had the data of notes/db slot 0");
+    worker.enter(&["join", &token, "--adopt-data"]).expect_code(0);
+    assert_eq!(start_db(server), 2);
+}
+
+#[test]
 fn an_export_replaces_the_data_of_a_removed_node() {
     let cluster = cluster_with_app();
     let server = cluster.node("s1");
@@ -100,4 +113,22 @@ fn an_export_replaces_the_data_of_a_removed_node() {
     server.ok(&["stop", "db"]);
     server.ok(&["data", "release", "db"]);
     assert_eq!(start_db(server), 1);
+}
+
+#[test]
+fn a_renamed_service_keeps_its_data() {
+    let cluster = cluster_with_app();
+    let server = cluster.node("s1");
+    server.ok(&["node", "cordon", "w1"]);
+    let manifest = server.path("app.toml");
+    let original = fs::read_to_string(&manifest).unwrap();
+    fs::write(&manifest, original.replace("service.db", "service.store")).unwrap();
+    server.up(&manifest);
+    let binding = json!({ "app": "notes", "service": "store", "slot": 0, "node": "w1" });
+    assert_eq!(server.json(&["data", "ls"])["slots"], json!([binding]));
+
+    server.ok(&["stop", "store"]);
+    server.ok(&["data", "move", "store", "--to", "s1"]);
+    fs::write(&manifest, original).unwrap();
+    assert_eq!(start_db(server), 3);
 }
