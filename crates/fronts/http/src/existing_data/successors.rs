@@ -44,7 +44,7 @@ pub(super) async fn bind(
     let range = KeyRange::prefix(format!("{}{}/", DataBinding::PREFIX, app.name));
     let kvs = list(store, SYNOD, &[range]).await?.kvs;
     let bindings: BTreeMap<_, _> =
-        kvs.iter().map(|kv| (kv.key.to_text_lossy().to_string(), &kv.value)).collect();
+        kvs.iter().map(|kv| (kv.key.to_text_lossy(), &kv.value)).collect();
     let history: Vec<_> = history.iter().map(slots).collect();
     let mut obsolete = Vec::new();
     for new in slots(app) {
