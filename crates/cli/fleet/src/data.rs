@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -75,12 +76,15 @@ struct SlotArgs {
 
 impl SlotArgs {
     async fn resolve(&self, client: &AdminClient) -> Result<DataSlot> {
+        let mut bound = client.list_data_slots().await?.slots;
         // A qualified name also works for an app that is down.
         let (app, service) = match self.service.split_once('/') {
             Some((app, service)) => (app.to_owned(), service.to_owned()),
-            None => resolve::service(client, &self.service).await.map(|it| (it.app, it.service))?,
+            None => match resolve::service(client, &self.service).await {
+                Ok(found) => (found.app, found.service),
+                Err(error) => return Err(self.suggest_apps(&bound).map_or(error, Into::into)),
+            },
         };
-        let mut bound = client.list_data_slots().await?.slots;
         bound.retain(|slot| slot.app == app && slot.service == service);
         if self.slot.is_none() && bound.len() > 1 {
             let message = format!(
@@ -91,6 +95,15 @@ impl SlotArgs {
         }
         let slot = self.slot.or(bound.first().map(|bound| bound.slot)).unwrap_or(0);
         Ok(DataSlot { app, service, slot })
+    }
+
+    /// Returns an error that lists the qualified names under which the service has data.
+    fn suggest_apps(&self, bound: &[BoundSlot]) -> Option<Failure> {
+        let slots = bound.iter().filter(|slot| slot.service == self.service);
+        let mut names = Vec::from_iter(slots.map(|slot| format!("{}/{}", slot.app, slot.service)));
+        names.dedup();
+        let message = format!("name the app too: {}", names.join(" or "));
+        (!names.is_empty()).then(|| Failure::new(FailureKind::Usage, message))
     }
 }
 
@@ -122,8 +135,7 @@ async fn execute(
             return Ok((json, format!("saved {} to {}", format_size(bytes), file.display())));
         }
         DataCommand::Import { slot, file, to } => {
-            let archive =
-                File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
+            let archive = open_archive(file)?;
             client.import_data(&slot.resolve(client).await?, to.clone(), archive).await?
         }
         DataCommand::Move { slot, to } => {
@@ -132,6 +144,22 @@ async fn execute(
         DataCommand::Release(slot) => client.release_data(&slot.resolve(client).await?).await?,
     };
     Ok((to_string_pretty(&change)?, describe(change)))
+}
+
+/// Refuses a directory, and a file with other content than a tar archive. A pipe is not checked.
+fn open_archive(path: &Path) -> Result<File> {
+    const MAGIC_OFFSET: u64 = 257;
+    let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let mut magic = [0; 5];
+    let is_tar = file.read_exact_at(&mut magic, MAGIC_OFFSET).is_ok() && magic == *b"ustar";
+    if !is_tar && (path.is_dir() || path.is_file() && file.metadata()?.len() > 0) {
+        let message = format!(
+            "{} is not an uncompressed tar archive; `synod data export` and `tar -cf` write one",
+            path.display()
+        );
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
+    Ok(file)
 }
 
 /// Returns the archive's size. An existing file is replaced only by a complete archive.

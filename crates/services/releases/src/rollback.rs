@@ -84,10 +84,12 @@ pub fn not_restored(
         }
         None => "data: whatever the services have written stays as it is".to_owned(),
     });
-    lines.push(format!(
-        "the file {}: it is unchanged, and the next `synod up` applies it again",
-        app.path.display()
-    ));
+    let file = if app.is_relocated() {
+        "your manifest".to_owned()
+    } else {
+        format!("the file {}", app.path.display())
+    };
+    lines.push(format!("{file}: it is unchanged, and the next `synod up` applies it again"));
     lines
 }
 

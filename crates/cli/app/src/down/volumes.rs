@@ -13,7 +13,8 @@ pub(super) async fn stop_and_remove(session: &CliSession, args: &DownArgs) -> Re
     let usage = |message| Err(Failure::new(FailureKind::Usage, message).into());
     if session.is_cluster()? {
         return usage(
-            "--volumes does not work in a cluster; run `synod down`, then `synod data release`",
+            "--volumes does not work in a cluster; run `synod down`, then \
+             `synod data release APP/SERVICE`",
         );
     }
     if args.wait.deadline().is_none() {

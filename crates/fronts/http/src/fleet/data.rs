@@ -16,6 +16,7 @@ use synod_jobs::DataSlot;
 use synod_nodes::NodeRecord;
 use synod_peers::Peers;
 use synod_rest::{BODY_BYTES_MAX, Json, Problem, ProblemKind, QueryParams};
+use synod_spec::NODE_DIR;
 
 use super::local_data::{SlotLocation, local_path};
 use super::{FleetApi, peer_problem, problem};
@@ -87,6 +88,13 @@ fn check_unused(group: &DataGroup) -> Result<(), Problem> {
     }
 }
 
+/// Returns whether a `data` directory has the same path on every node.
+fn has_absolute_path(group: &DataGroup) -> bool {
+    let mut paths =
+        group.slots.iter().filter_map(|(slot, job)| job.as_ref()?.spec.data_dir(slot.slot));
+    paths.any(|path| !path.starts_with(NODE_DIR))
+}
+
 fn change(group: &DataGroup, node: Option<String>, notes: Vec<String>) -> Json<DataChange> {
     let slots = group.slots.iter().map(|(slot, _)| slot.clone()).collect();
     Json(DataChange { slots, node, notes })
@@ -137,7 +145,13 @@ impl FleetApi {
             kept_copies(target, self.send(target, Method::PUT, group, archive).await?).await;
         if target.name != group.requested().node {
             self.fleet.bind(group, Some(&target.name)).await.map_err(problem)?;
-            notes.extend(self.retire(group).await);
+            // If the target had the directory too, the nodes may share its file system. The previous
+            // node would then rename the new copy.
+            if !notes.is_empty() && has_absolute_path(group) {
+                notes.push(format!("node {} may still have a copy", group.requested().node));
+            } else {
+                notes.extend(self.retire(group).await);
+            }
             notes
                 .push("take a new backup of the cluster: older ones name the previous node".into());
         }
