@@ -93,6 +93,8 @@ else
     command -v ip >/dev/null || apt-get install -y -qq --no-install-recommends iproute2
     # `cargo xtask disks` creates file systems, and simulates power loss on them.
     command -v xfs_io >/dev/null || apt-get install -y -qq --no-install-recommends xfsprogs
+    # The test of five machines captures their traffic.
+    command -v tcpdump >/dev/null || apt-get install -y -qq --no-install-recommends tcpdump
     # The console tests run in Chromium.
     command -v chromium >/dev/null || { apt-get update -qq &&
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium fonts-inter; }

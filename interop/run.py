@@ -20,6 +20,7 @@ import alertmanager
 import cloudevents_sdk
 import differential
 import failures
+import five_machines
 import gateway_tokens
 import health_of_grpc
 import migrate
@@ -40,8 +41,8 @@ from client import output_of
 
 # Most suites wait for timeouts most of the time.
 AT_ONCE = 4
-# A browser takes both cores, which the timeouts of the others do not bear.
-ALONE = {"console"}
+# A browser or five machines take both cores, which the timeouts of the others do not bear.
+ALONE = {"console", "machines"}
 
 
 def suites(synod, clients):
@@ -108,6 +109,8 @@ def suites(synod, clients):
     needs = [Path(shutil.which("chromium") or "chromium"), clients / "python-playwright", clients / "axe-core"]
     shop = Path(os.environ.get("SHOP_BIN", synod.parent))
     yield "console", [*needs, shop / "shop-order"], partial(in_a_browser, synod, clients)
+    needs = [shop / "shop-order", *(shutil.which(name) or name for name in ("curl", "ip", "nsenter", "tcpdump"))]
+    yield "machines", needs, lambda: five_machines.run(synod, ["s1", "w2"]).splitlines()[-1]
 
 
 def containers(synod, nginx):

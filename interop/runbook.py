@@ -37,9 +37,9 @@ class Typed:
     shown: list[str] = field(default_factory=list)
 
 
-def commands_of(page: str) -> Iterator[Typed]:
+def commands_in(text: str) -> Iterator[Typed]:
     """`n1,n2# ` begins a command, which a backslash or an open here-document continues."""
-    for block in re.findall(r"^```console\n(.*?)^```", (PAGES / f"{page}.md").read_text(), re.DOTALL | re.MULTILINE):
+    for block in re.findall(r"^```console\n(.*?)^```", text, re.DOTALL | re.MULTILINE):
         all_typed: list[Typed] = []
         for line in block.splitlines():
             last = all_typed[-1].command if all_typed else ""
@@ -63,7 +63,7 @@ def missing(shown: list[str], printed: str) -> list[str]:
 
 def follow(machines: Machines, page: str) -> None:
     """Types the commands of a page."""
-    for typed in commands_of(page):
+    for typed in commands_in((PAGES / f"{page}.md").read_text()):
         for name in typed.machines:
             deadline = time.monotonic() + (PATIENCE if LOOKS.search(typed.command) else 0)
             while True:

@@ -39,7 +39,7 @@ class Machines:
     def install(self, programs: list[Path]) -> None:
         """Copies the programs to where the user `synod` can run them."""
         (self.folder / "bin").mkdir()
-        for program, name in zip(programs, ["synod", "etcdctl"], strict=True):
+        for program, name in zip(programs, ["synod", "etcdctl"], strict=False):
             shutil.copy(program, self.folder / "bin" / name)
         stand_ins = {
             "systemctl": f'exec {sys.executable} {HERE / "systemctl.py"} "$@"',
