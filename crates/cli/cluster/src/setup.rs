@@ -85,6 +85,10 @@ pub struct JoinArgs {
     #[arg(long, value_name = "HOST")]
     advertise: Option<String>,
 
+    /// Run the data slots of a removed node of the same name, with the files on this machine
+    #[arg(long)]
+    adopt_data: bool,
+
     #[command(flatten)]
     node: NodeArgs,
 

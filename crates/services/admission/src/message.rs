@@ -10,6 +10,9 @@ pub struct NodeJoinRequest {
     pub token: String,
     pub name: String,
     pub address: NodeAddress,
+    /// Whether the machine takes over the data slots of a removed node with its name.
+    #[serde(default)]
+    pub adopt_data: bool,
     /// The certificate request of the daemon.
     pub node_request: String,
     /// The certificate request of the data plane.

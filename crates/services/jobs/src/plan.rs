@@ -184,6 +184,9 @@ impl fmt::Display for PlanRow {
                 write!(f, "update {target} {name}: {} changed", fields.join(", "))?;
                 match (self.target, restarts) {
                     (PlanTarget::Service, true) => f.write_str("; its instances are replaced"),
+                    (PlanTarget::Service, false) if fields.iter().any(|field| field == "place") => {
+                        f.write_str("; instances on nodes that no longer match may move or stop")
+                    }
                     (PlanTarget::Service, false) => f.write_str("; its instances stay"),
                     (PlanTarget::Saga, _) => {
                         f.write_str("; running sagas keep their old definition")

@@ -33,12 +33,18 @@ pub async fn local_address(token: &NodeToken) -> Result<IpAddr> {
 
 /// Spends the token, and saves the node's files. The cluster sets `settings.id` and
 /// `settings.servers`.
-pub async fn enroll(data_dir: &DataDir, token: &NodeToken, settings: NodeSettings) -> Result<()> {
+pub async fn enroll(
+    data_dir: &DataDir,
+    token: &NodeToken,
+    settings: NodeSettings,
+    adopt_data: bool,
+) -> Result<()> {
     let (node_key, tunnel_key) = (NodeKey::create()?, NodeKey::create()?);
     let request = NodeJoinRequest {
         token: token.to_string(),
         name: settings.name.clone(),
         address: settings.address.clone(),
+        adopt_data,
         node_request: node_key.request()?,
         tunnel_request: tunnel_key.request()?,
     };

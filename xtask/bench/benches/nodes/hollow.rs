@@ -192,8 +192,8 @@ async fn connect(
         listen: Ipv4Addr::LOCALHOST.into(),
         servers: Vec::new(),
     };
-    synod_enroll::join::enroll(&data_dir, &token.parse().map_err(anyhow::Error::msg)?, settings)
-        .await?;
+    let token = token.parse().map_err(anyhow::Error::msg)?;
+    synod_enroll::join::enroll(&data_dir, &token, settings, false).await?;
     let identity = NodeIdentity::load(data_dir.path())?.context("the join saved no identity")?;
     Ok(Arc::new(NodeStore::open(&data_dir, identity, tasks).await?.store))
 }

@@ -72,7 +72,7 @@ pub(super) async fn join(session: &CliSession, args: &JoinArgs) -> Result<SetupR
     };
     let settings = args.node.settings(&host, token.role)?;
     check_ports(&settings)?;
-    join::enroll(data_dir, &token, settings.clone()).await?;
+    join::enroll(data_dir, &token, settings.clone(), args.adopt_data).await?;
     start_node(session, &settings, true).await?;
     Ok(report(&settings, ""))
 }
