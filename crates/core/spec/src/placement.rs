@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::{MountSource, Service};
-
 /// Constraints on the nodes of a service. They have no effect outside a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
@@ -33,31 +31,5 @@ impl Placement {
             },
         };
         self.require.iter().map(String::as_str).find(|condition| !is_met(condition))
-    }
-}
-
-impl Service {
-    /// Returns whether any node can run the service: it has an image or an artifact, and mounts no
-    /// path of the host.
-    #[must_use]
-    pub fn is_portable(&self) -> bool {
-        let mut sources = self.mounts().iter().map(|mount| &mount.source);
-        (self.image().is_some() || self.artifact.is_some())
-            && !sources.any(|source| matches!(source, MountSource::Bind(_)))
-    }
-
-    /// Returns whether an instance uses a data directory or a volume on its node.
-    #[must_use]
-    pub fn has_local_data(&self) -> bool {
-        let mut sources = self.mounts().iter().map(|mount| &mount.source);
-        self.data.is_some()
-            || sources
-                .any(|source| matches!(source, MountSource::Anonymous | MountSource::Volume { .. }))
-    }
-
-    /// Returns whether the service may have an instance in `slot`. A daemon may use any slot.
-    #[must_use]
-    pub fn has_slot(&self, slot: u32) -> bool {
-        self.place.per_node || slot < self.instances
     }
 }

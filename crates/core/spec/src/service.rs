@@ -11,6 +11,30 @@ use crate::{
 };
 
 impl Service {
+    /// Returns whether any node can run the service: it has an image or an artifact, and mounts no
+    /// path of the host.
+    #[must_use]
+    pub fn is_portable(&self) -> bool {
+        let mut sources = self.mounts().iter().map(|mount| &mount.source);
+        (self.image().is_some() || self.artifact.is_some())
+            && !sources.any(|source| matches!(source, MountSource::Bind(_)))
+    }
+
+    /// Returns whether an instance uses a data directory or a volume on its node.
+    #[must_use]
+    pub fn has_local_data(&self) -> bool {
+        let mut sources = self.mounts().iter().map(|mount| &mount.source);
+        self.data.is_some()
+            || sources
+                .any(|source| matches!(source, MountSource::Anonymous | MountSource::Volume { .. }))
+    }
+
+    /// Returns whether the service may have an instance in `slot`. A daemon may use any slot.
+    #[must_use]
+    pub fn has_slot(&self, slot: u32) -> bool {
+        self.place.per_node || slot < self.instances
+    }
+
     /// Returns the data directories of all instances.
     pub fn directories(&self) -> impl Iterator<Item = PathBuf> + '_ {
         let count = if self.data.is_some() { self.instances } else { 0 };

@@ -15,7 +15,6 @@ mod json;
 mod line;
 mod query;
 mod record;
-mod remote;
 mod segment;
 mod segment_reader;
 mod tail;
@@ -23,9 +22,9 @@ mod writer;
 
 pub use filter::{LogFilter, trace_id};
 pub use line::{LogLevel, LogLine};
+pub use query::remote::{ClusterLogs, LogEvent, LogFuture, LogSender, LoggedServices};
 pub use query::{LogLines, LogQuery, LogReader};
 pub use record::LogStream;
-pub use remote::{ClusterLogs, LogEvent, LogFuture, LogSender, LoggedServices};
 pub use segment::{SegmentLimits, slot_directory};
 pub use tail::TailBuffer;
 pub use writer::LogWriter;

@@ -1,5 +1,7 @@
 //! Queries an app's logs: merges its slots by time, and optionally follows new output.
 
+pub(crate) mod remote;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -12,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use synod_sys::directory::DirectoryWatch;
 use tokio::sync::mpsc;
 
+use self::remote::{ClusterLogs, LogEvent, LogSender, LoggedServices};
 use crate::cursor::SlotCursor;
 use crate::filter::{LevelTracker, LogFilter};
 use crate::line::LogLine;
-use crate::remote::{ClusterLogs, LogEvent, LogSender, LoggedServices};
 use crate::tail::TailBuffer;
 
 /// The number of lines buffered for a slow consumer. When the buffer is full, reading pauses and

@@ -19,8 +19,6 @@ use crate::trust::{ClusterVerifier, ExpectedPeer};
 use crate::{ClusterTrust, Error, Sha256Digest, sha256};
 
 const ERROR_SUBJECT: &str = "the node's certificate";
-/// A name in the certificate of every server.
-pub(crate) const SERVER_NAME: &str = "server.synod";
 
 /// The holder of a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,10 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use crate::node_tls::SERVER_NAME;
 use crate::{MemberIdentity, Sha256Digest, sha256};
+
+/// A name in the certificate of every server.
+pub(crate) const SERVER_NAME: &str = "server.synod";
 
 /// The CA that must have issued a server's certificate.
 #[derive(Clone, Debug)]

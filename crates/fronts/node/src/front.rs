@@ -8,29 +8,25 @@ use std::time::Duration;
 use axum::Router;
 use synod_controller::{VersionedRecord, list};
 use synod_crypto::NodePurpose;
-use synod_deploy::Deployer;
 use synod_native::NativeFront;
 use synod_nodes::{NodeRecord, NodeSnapshot};
-use synod_peers::{NodeGrants, Peers};
+use synod_peers::Peers;
 use synod_remote::wire::PREFACE;
 use synod_rest::{Problem, ProblemKind, with_defaults};
 use synod_serve::{
     ConnectionIo, ConnectionLimit, ConnectionMetrics, Front, FrontConnection, FrontListener,
     FrontServer, HttpOptions, HttpService, HttpStream, ListenerTls, serve_http,
 };
-use synod_store::{BoxFuture, Cluster, KeyRange, SYNOD, Store};
+use synod_store::{BoxFuture, KeyRange, SYNOD};
 use synod_task::Tasks;
 use tokio::io::AsyncBufReadExt;
 use tokio::time::timeout;
 
-use crate::gate::RequestGate;
+use crate::gate::{ClientNode, NODE_REMOVED, RequestGate};
 use crate::revocable::RevocableStream;
 use crate::store::WorkerStore;
 use crate::tokens::TokenStore;
-use crate::{access_routes, values};
-
-/// The reason for refusing the certificate of a node without a record.
-pub(crate) const NODE_REMOVED: &str = "this node was removed from the cluster";
+use crate::{ServerDeps, access_routes, values};
 
 /// Each forwarded long poll of an app takes one connection.
 const CONNECTIONS_MAX: usize = 32_768;
@@ -45,14 +41,6 @@ pub struct NodeFrontOptions {
     pub routes: Router,
     /// `None` on a worker.
     pub server: Option<ServerDeps>,
-}
-
-#[derive(Clone)]
-pub struct ServerDeps {
-    pub store: Arc<dyn Store>,
-    pub cluster: Arc<dyn Cluster>,
-    pub grants: NodeGrants,
-    pub deployer: Deployer,
 }
 
 /// Binds the node's API port, and serves it until `tasks` is cancelled.
@@ -88,9 +76,6 @@ struct NodeFront {
     tokens: Option<TokenStore>,
     tasks: Tasks,
 }
-
-/// The node behind a connection, or `None` if the client has no certificate.
-pub(crate) type ClientNode = Result<Option<NodeRecord>, Problem>;
 
 impl Front for NodeFront {
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {

@@ -16,9 +16,14 @@ use synod_peers::{Caller, UserRole};
 use synod_rest::{Problem, ProblemKind, as_user, bearer_token};
 use synod_serve::HttpService;
 
-use crate::front::{ClientNode, NODE_REMOVED};
 use crate::tokens::TokenStore;
 use crate::{policy, redact};
+
+/// The reason for refusing the certificate of a node without a record.
+pub(crate) const NODE_REMOVED: &str = "this node was removed from the cluster";
+
+/// The node behind a connection, or `None` if the client has no certificate.
+pub(crate) type ClientNode = Result<Option<synod_nodes::NodeRecord>, Problem>;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 

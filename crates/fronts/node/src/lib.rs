@@ -9,6 +9,7 @@ mod gate;
 mod policy;
 mod redact;
 mod revocable;
+mod server_deps;
 mod store;
 mod tokens;
 mod values;
@@ -16,5 +17,6 @@ mod values;
 #[cfg(feature = "schema")]
 pub use access_routes::access_operations;
 pub use access_routes::access_routes;
-pub use front::{NodeFrontOptions, ServerDeps, serve};
+pub use front::{NodeFrontOptions, serve};
+pub use server_deps::ServerDeps;
 pub use values::WorkerValues;

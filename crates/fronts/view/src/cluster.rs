@@ -1,5 +1,7 @@
 //! Sends a server's requests to all nodes.
 
+pub(crate) mod counters;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +9,6 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
-use axum::routing::{get, post};
 use futures_util::future::{BoxFuture, join_all};
 use http::header::CONTENT_TYPE;
 use http::{Method, Request, Response};
@@ -22,8 +23,8 @@ use synod_task::TaskKind;
 use tokio::time::{Instant, sleep, timeout};
 use tower_service::Service;
 
-use crate::counters::CounterLedger;
-use crate::{LocalNode, checks, exec, logs};
+use self::counters::CounterLedger;
+use crate::LocalNode;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node whose request takes this long to fail is skipped until it responds again.
@@ -51,16 +52,6 @@ impl ClusterView {
     #[must_use]
     pub fn new(local: LocalNode) -> Self {
         Self { local_routes: local.routes(), local, ledger: Arc::default(), silent: Arc::default() }
-    }
-
-    /// Returns the routes that the command line calls.
-    pub fn routes(&self) -> Router {
-        Router::new()
-            .route("/v1/view/checks", get(checks::read_all))
-            .route("/v1/view/exec/{node}", post(exec::relay))
-            .route("/v1/view/variables/{node}", post(exec::relay_variables))
-            .with_state(self.clone())
-            .merge(logs::routes("/v1/view/logs", self.log_reader(), &self.local.tasks))
     }
 
     #[must_use]

@@ -6,13 +6,13 @@
 
 mod checks;
 mod cluster;
-mod counters;
 mod exec;
 mod local;
 mod logs;
+mod routes;
 
+pub use cluster::counters::ClusterCounters;
 pub use cluster::{ClusterView, NodeResponses};
-pub use counters::ClusterCounters;
 pub use exec::{
     EXEC_PROTOCOL, ExecFrame, ExecStart, ExecTarget, INPUT_WINDOW, describe_spawn_error,
 };

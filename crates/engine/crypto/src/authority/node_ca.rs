@@ -4,8 +4,9 @@ use rcgen::{CertificateSigningRequestParams, ExtendedKeyUsagePurpose, KeyUsagePu
 use synod_base::ClusterId;
 
 use super::{ClusterCa, certificate_params, subject_alt_name};
-use crate::node_tls::{NodePurpose, SERVER_NAME};
+use crate::node_tls::NodePurpose;
 use crate::pem::pem;
+use crate::trust::SERVER_NAME;
 use crate::{Error, Sha256Digest, identity};
 
 /// Signs the certificates of nodes. It is not the members' CA, because listeners that trust that one

@@ -1,0 +1,15 @@
+//! The components that only the port of a server needs.
+
+use std::sync::Arc;
+
+use synod_deploy::Deployer;
+use synod_peers::NodeGrants;
+use synod_store::{Cluster, Store};
+
+#[derive(Clone)]
+pub struct ServerDeps {
+    pub store: Arc<dyn Store>,
+    pub cluster: Arc<dyn Cluster>,
+    pub grants: NodeGrants,
+    pub deployer: Deployer,
+}
