@@ -123,7 +123,7 @@ async fn execute(client: &AdminClient, terminal: &Terminal, args: &NodeArgs) -> 
         _ if is_json => terminal.print(&to_string_pretty(&node)?)?,
         NodeCommand::Show(_) => terminal.print(&view::details(&node))?,
         NodeCommand::Label { .. } => {
-            terminal.info(&format!("labels of node {name}: {}", view::labels(&node)))
+            terminal.info(&format!("labels of node {name}: {}", view::labels(&node)));
         }
         NodeCommand::Remove { .. } => terminal.info(&view::removal(&node)),
         _ => terminal.info(&view::scheduling(&node)),

@@ -113,6 +113,7 @@ fn calling_node(caller: Option<Extension<Caller>>) -> Result<NodeRecord, Problem
     }
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "map_err gives it by value")]
 fn problem(error: io::Error) -> Problem {
     match error.kind() {
         io::ErrorKind::InvalidData => Problem::new(ProblemKind::InvalidBody, error.to_string()),

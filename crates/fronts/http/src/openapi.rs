@@ -125,13 +125,19 @@ fn openapi_file_is_current() {
     );
 }
 
+/// These files serve other nodes, or forward documented routes to them.
+const INTERNAL_ROUTES: [&str; 5] =
+    ["app/src/front.rs", "fleet/local_data.rs", "join.rs", "peer_routes.rs", "relay/standby.rs"];
+
 #[test]
 fn every_route_is_in_a_table() {
     let mut paths = vec![crate_path("src"), crate_path("../app/src")];
     while let Some(path) = paths.pop() {
         if let Ok(entries) = fs::read_dir(&path) {
             paths.extend(entries.map(|entry| entry.expect("an entry").path()));
-        } else if !path.ends_with("openapi.rs") {
+        } else if !path.ends_with("openapi.rs")
+            && !INTERNAL_ROUTES.iter().any(|file| path.ends_with(file))
+        {
             let text = fs::read_to_string(&path).expect("source code");
             let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
             let has_route = text.contains(".route(") || text.contains("_service(");

@@ -258,7 +258,7 @@ fn ignore_unreadable<T: Default>(result: Result<T, SecretError>) -> Result<T, St
 async fn next_value<T>(receiver: &mut Option<watch::Receiver<T>>) {
     let Some(receiver) = receiver else { return pending().await };
     if receiver.changed().await.is_err() {
-        pending().await
+        pending::<()>().await;
     }
 }
 

@@ -107,7 +107,7 @@ fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
             match result {
                 Ok(StopCause::Removed) => return standby.run_removed(&node, &mut interrupts).await,
                 Err(error) if is_cluster && is_outage(&error) => {
-                    standby::pause(&error, &tasks).await
+                    standby::pause(&error, &tasks).await;
                 }
                 result => {
                     tracing::info!("stopped");

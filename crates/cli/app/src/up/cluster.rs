@@ -37,7 +37,7 @@ impl<'a> ClusterTarget<'a> {
         }
         let app = &mut request.apply.app;
         if session.data_dir.is_remote() {
-            refuse(app.services.values().filter_map(pinning_reason).collect())?;
+            refuse(app.services.values().filter_map(pinning_reason))?;
         }
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let nodes = session.with_retry(async || client.list_nodes().await).await?;
@@ -51,7 +51,7 @@ impl<'a> ClusterTarget<'a> {
         let data_dir = &self.session.data_dir;
         let (app, store) = (&mut request.apply.app, ImageStore::new(data_dir.images()));
         let checked = portable_mut(app).map(|it| self.architectures.constrain(it, &store));
-        refuse(checked.filter_map(Result::err).collect())?;
+        refuse(checked.filter_map(Result::err))?;
         // The parser resolves paths against the canonical location of the manifest.
         let manifest = fs::canonicalize(&app.path)?;
         let text = synod_manifest::decode_text(&fs::read(&manifest)?).unwrap_or_default();
@@ -113,7 +113,8 @@ fn pinning_reason(service: &Service) -> Option<String> {
     }
 }
 
-fn refuse(problems: Vec<String>) -> Result<()> {
+fn refuse(problems: impl IntoIterator<Item = String>) -> Result<()> {
+    let problems = Vec::from_iter(problems);
     if problems.is_empty() {
         return Ok(());
     }

@@ -44,7 +44,7 @@ steps = [{ name = "boss", approval = "Refund it?" }, { name = "pay", call = "lis
 "#;
 
 /// The operations that cannot succeed in this fixture.
-const UNCOVERED: [&str; 7] = [
+const UNCOVERED: [&str; 20] = [
     // Always rejected, because an instance's own app is running.
     "clear_events",
     // The console's front serves these two.
@@ -55,6 +55,20 @@ const UNCOVERED: [&str; 7] = [
     "promote_member",
     "share_authority",
     "skip_revisions",
+    // Only a server of a cluster of machines has these. The end-to-end tests call them.
+    "add_access_token",
+    "change_node",
+    "create_join_token",
+    "export_data",
+    "import_data",
+    "list_access_tokens",
+    "list_data_slots",
+    "list_nodes",
+    "move_data",
+    "release_data",
+    "remove_access_token",
+    "remove_node",
+    "show_node",
 ];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -118,7 +118,7 @@ fn telemetry_reaches_every_server_and_a_flood_disturbs_none() {
     thread::scope(|scope| {
         for sender in 0..100 {
             scope.spawn(move || {
-                (0..30).for_each(|id| app.publish(&format!("{sender}-{id}"), "noise"))
+                (0..30).for_each(|id| app.publish(&format!("{sender}-{id}"), "noise"));
             });
             scope.spawn(|| assert!(matches!(app.send("POST /v1/traces", "", batch).0, 200 | 503)));
         }
