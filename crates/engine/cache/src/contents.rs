@@ -139,7 +139,7 @@ mod tests {
         loop {
             match watch.next().await {
                 Ok(batch) => {
-                    seen.extend(batch.events.iter().map(|event| event.kv.mod_revision.get()))
+                    seen.extend(batch.events.iter().map(|event| event.kv.mod_revision.get()));
                 }
                 Err(Error::Rejected(synod_keyspace::Error::Compacted { .. })) => return seen,
                 Err(error) => panic!("{error}"),
