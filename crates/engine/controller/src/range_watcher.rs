@@ -164,6 +164,13 @@ impl RangeUpdate {
         matches!(self, Self::Snapshot(_))
     }
 
+    /// Returns whether only the revision advanced. A watcher of several ranges reports such an
+    /// update when a key outside its ranges changes.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Self::Delta(batch) if batch.events.is_empty())
+    }
+
     /// Returns the revision that this update brings the state to.
     #[must_use]
     pub fn revision(&self) -> Revision {

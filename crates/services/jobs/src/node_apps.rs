@@ -45,7 +45,9 @@ impl NodeAppsWatch {
             loop {
                 let update = self.watcher.next().await;
                 let is_first = update.is_snapshot();
-                self.mirror.apply(&update);
+                if !self.mirror.apply(&update) {
+                    continue;
+                }
                 let current = self.read();
                 if is_first || current != self.known_apps {
                     self.known_apps = current;

@@ -82,6 +82,9 @@ impl Networks {
         Ok(async move {
             loop {
                 let update = watcher.next().await;
+                if update.is_empty() {
+                    continue;
+                }
                 self.cluster().iter_mut().for_each(|cluster| cluster.apply(&update));
                 self.write_all();
             }

@@ -33,7 +33,7 @@ pub(crate) async fn run(store: Arc<dyn Store>, telemetry: Telemetry) {
             }
         }
         previous = Some(after);
-        watcher.next().await;
+        while watcher.next().await.is_empty() {}
     }
 }
 
