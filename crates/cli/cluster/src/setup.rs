@@ -43,6 +43,10 @@ enum ClusterCommand {
         /// The IP address or host name at which the other machines reach this one
         #[arg(long, value_name = "HOST")]
         advertise: String,
+        /// After a restore, run the data slots of the old server of the same name, with the files on
+        /// this machine
+        #[arg(long)]
+        adopt_data: bool,
         #[command(flatten)]
         node: NodeArgs,
     },
@@ -121,7 +125,9 @@ pub fn run_cluster(session: &CliSession, args: &ClusterArgs) -> Result<Exit> {
         ClusterCommand::Token { server, ttl } => {
             return block_on(token(session, *server, *ttl, args.output));
         }
-        ClusterCommand::Init { advertise, node } => block_on(enter::init(session, advertise, node)),
+        ClusterCommand::Init { advertise, adopt_data, node } => {
+            block_on(enter::init(session, advertise, node, *adopt_data))
+        }
         ClusterCommand::Reconnect { server } => reconnect(session, server),
         ClusterCommand::Leave { force } => block_on(leave::run(session, *force)),
     };

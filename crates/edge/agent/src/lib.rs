@@ -24,6 +24,7 @@ mod instance_command;
 mod last_start;
 mod limits;
 mod lost;
+mod moved_data;
 mod node_attributes;
 pub mod offline;
 mod one_line;
@@ -56,6 +57,7 @@ pub use last_start::{
     last_instance_command, last_instance_variables, remove_start_records, restore_values,
 };
 pub use lost::report_lost_instances;
+pub use moved_data::MovedData;
 pub use probe::ProbeRegistry;
 pub use resolved_service::{ProgramSource, SHARED_IMAGES_LINK};
 pub use run_as::check_users;

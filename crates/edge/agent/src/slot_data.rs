@@ -67,6 +67,7 @@ impl LockedSlotData {
     /// Replaces the directories once the whole archive is on disk. Returns the new paths of the
     /// previous ones.
     pub fn import(&self, archive: PipeReader) -> io::Result<Vec<PathBuf>> {
+        self.check_no_links()?;
         let first = self.directories.values().next();
         let first = first.ok_or_else(|| io::Error::other("the slot has no data directory"))?;
         let staging = with_suffix(first, ".import");
@@ -84,6 +85,18 @@ impl LockedSlotData {
         // The next import removes any leftovers.
         let _ = remove_tree(&staging);
         retired
+    }
+
+    /// Fails for a symbolic link, since a rename would affect the link and not the data.
+    fn check_no_links(&self) -> io::Result<()> {
+        // A trailing slash would follow the link.
+        let mut paths = self.directories.values().map(|path| path.components().as_path());
+        let Some(link) = paths.find(|path| path.is_symlink()) else { return Ok(()) };
+        Err(io::Error::other(format!(
+            "{} is a symbolic link, and nothing was changed; set `data` to the link's target, or \
+             link the parent directory instead",
+            link.display()
+        )))
     }
 
     fn replace_from(&self, tree: &Path) -> io::Result<Vec<PathBuf>> {
@@ -110,6 +123,7 @@ impl LockedSlotData {
 
     /// Renames the directories that are not empty, and returns their new paths.
     pub fn retire(&self) -> io::Result<Vec<PathBuf>> {
+        self.check_no_links()?;
         let suffix = format!(".retired-{}", now_ms());
         let mut retired = Vec::new();
         for path in self.directories.values() {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use synod_controller::{ControlKeyspace, VersionedRecord, list};
 use synod_crypto::{ClusterCa, NodePurpose, random};
-use synod_jobs::{DataBinding, DataSlot};
 use synod_nodes::{NodeRecord, NodeRole, Scheduling};
 use synod_secrets::SecretStore;
 use synod_store::{
@@ -18,8 +17,8 @@ use synod_sys::clock::now_ms;
 
 use crate::token::TokenRecord;
 use crate::{
-    AdmissionError, NodeJoinRequest, NodeJoinResponse, NodeToken, ServerGrant, check_node,
-    list_nodes, load_ca, peer_url, server_addresses,
+    AdmissionError, NodeJoinRequest, NodeJoinResponse, NodeToken, ServerGrant, check_no_data,
+    check_node, list_nodes, load_ca, peer_url, server_addresses,
 };
 
 /// Long enough to fix a firewall that blocks the peer port.
@@ -47,7 +46,7 @@ impl NodeAdmission {
         let nodes = list_nodes(store).await?;
         check_node(&request.name, &request.address, &nodes)?;
         if !request.adopt_data {
-            self.check_no_data(&request.name).await?;
+            check_no_data(store, &request.name).await?;
         }
         let purpose = match (token.role, request.address.peer_port) {
             (NodeRole::Server, Some(_)) => NodePurpose::Server,
@@ -86,27 +85,6 @@ impl NodeAdmission {
         }
         let servers = server_addresses(&nodes);
         Ok(NodeJoinResponse { node, node_chain, tunnel_chain, servers, server })
-    }
-
-    /// Fails if data is bound to `name`, because a new machine would start those slots empty.
-    async fn check_no_data(&self, name: &str) -> Result<(), AdmissionError> {
-        let ranges = [KeyRange::prefix(DataBinding::PREFIX)];
-        let mut slots = Vec::new();
-        for kv in list(&**self.control.store(), SYNOD, &ranges).await?.kvs {
-            let (DataSlot { app, service, slot }, binding) = DataBinding::from_key_value(&kv)?;
-            if binding.node == name {
-                slots.push(format!("{app}/{service} slot {slot}"));
-            }
-        }
-        if slots.is_empty() {
-            return Ok(());
-        }
-        Err(AdmissionError::Conflict(format!(
-            "the removed node {name} had the data of {}. If this machine has that data, or the \
-             slots may start empty, add --adopt-data. Otherwise choose another --name, and then \
-             run `synod data import` on a server",
-            slots.join(", ")
-        )))
     }
 
     /// Checks the token, and returns a transaction that spends it.

@@ -12,6 +12,6 @@ pub use admit::NodeAdmission;
 pub use authority::{load_ca, load_or_create_ca};
 pub use error::AdmissionError;
 pub use message::{JOIN_PATH, NodeJoinRequest, NodeJoinResponse, ServerGrant};
-pub use records::{check_node, list_nodes, peer_url, server_addresses};
+pub use records::{check_no_data, check_node, list_nodes, peer_url, server_addresses};
 pub use root_keys::{ROOT_KEYS_PATH, root_key_replicator};
 pub use token::NodeToken;

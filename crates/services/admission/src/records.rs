@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use synod_controller::{VersionedRecord, list};
+use synod_jobs::{DataBinding, DataSlot};
 use synod_nodes::{NodeAddress, NodeRecord};
 use synod_store::{KeyRange, SYNOD, Store};
 
@@ -63,6 +64,27 @@ pub fn check_node(
         )));
     }
     Ok(())
+}
+
+/// Fails if data is bound to `name`, because a new machine would start those slots empty.
+pub async fn check_no_data(store: &dyn Store, name: &str) -> Result<(), AdmissionError> {
+    let ranges = [KeyRange::prefix(DataBinding::PREFIX)];
+    let mut slots = Vec::new();
+    for kv in list(store, SYNOD, &ranges).await?.kvs {
+        let (DataSlot { app, service, slot }, binding) = DataBinding::from_key_value(&kv)?;
+        if binding.node == name {
+            slots.push(format!("{app}/{service} slot {slot}"));
+        }
+    }
+    if slots.is_empty() {
+        return Ok(());
+    }
+    Err(AdmissionError::Conflict(format!(
+        "the former node {name} had the data of {}. If this machine has that data, or the \
+         slots may start empty, add --adopt-data. Otherwise choose another --name, and then \
+         run `synod data import` on a server",
+        slots.join(", ")
+    )))
 }
 
 fn is_label(text: &str) -> bool {

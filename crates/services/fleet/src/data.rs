@@ -17,7 +17,7 @@ pub struct DataGroup {
     /// The node with the data, unless it was removed.
     pub node: Option<NodeRecord>,
     pub node_is_live: bool,
-    /// Whether the app runs without this service. Another service may use the directories now.
+    /// Whether the service is not deployed. Another service may use the directories now.
     pub is_orphaned: bool,
     /// For a daemon, the slot of each node.
     daemon_slots: BTreeMap<String, u32>,
@@ -35,8 +35,7 @@ impl DataGroup {
             slots: Vec::new(),
             node: state.records.get(node).cloned(),
             node_is_live: state.live.contains_key(node),
-            is_orphaned: state.jobs.contains_key(&slot.app)
-                && state.job(&slot.app, &slot.service).is_none(),
+            is_orphaned: state.job(&slot.app, &slot.service).is_none(),
             daemon_slots: BTreeMap::new(),
             running: BTreeSet::new(),
             conditions: Vec::new(),

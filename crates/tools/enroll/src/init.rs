@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use synod_admission::{check_node, list_nodes, load_or_create_ca};
+use synod_admission::{check_no_data, check_node, list_nodes, load_or_create_ca};
 use synod_controller::{ControlKeyspace, VersionedRecord};
 use synod_crypto::{NodeKey, NodePurpose};
 use synod_datadir::{DataDir, start_failure};
@@ -22,6 +22,9 @@ use synod_sys::clock::now_ms;
 use synod_sys::file::{Durability, replace, sync_directory};
 
 use crate::{ServerMember, rename};
+
+/// The content of the restore marker after `--adopt-data`.
+const ADOPT_DATA: &str = "adopt-data";
 
 fn request_file(data_dir: &DataDir) -> PathBuf {
     NodeSettings::directory(data_dir.path()).join("init.json")
@@ -37,7 +40,12 @@ pub fn require(data_dir: &DataDir) -> Result<()> {
 }
 
 /// Asks the next daemon to become the first server.
-pub fn request(data_dir: &DataDir, settings: &NodeSettings) -> Result<()> {
+pub fn request(data_dir: &DataDir, settings: &NodeSettings, adopt_data: bool) -> Result<()> {
+    let marker = restored_marker(data_dir);
+    if marker.exists() {
+        let content = if adopt_data { ADOPT_DATA } else { "" };
+        replace(&marker, content.as_bytes(), Durability::Durable)?;
+    }
     let path = request_file(data_dir);
     fs::create_dir_all(NodeSettings::directory(data_dir.path()))?;
     sync_directory(data_dir.path())?;
@@ -93,6 +101,9 @@ async fn enroll(
     let (servers, workers): (Vec<_>, Vec<_>) =
         list_nodes(&*store).await?.into_iter().partition(NodeRecord::is_server);
     check_node(&settings.name, &settings.address, &workers)?;
+    if !fs::read_to_string(restored_marker(data_dir)).is_ok_and(|text| text == ADOPT_DATA) {
+        check_no_data(&*store, &settings.name).await?;
+    }
     let secrets = SecretStore::new(ControlKeyspace::new(Arc::clone(&store)), data_dir.path());
     let ca = load_or_create_ca(&*store, &secrets, member.identity().cluster).await?;
     let certify = |purpose| {

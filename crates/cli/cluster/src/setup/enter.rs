@@ -23,7 +23,12 @@ use super::{JoinArgs, SetupReport};
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) async fn init(session: &CliSession, host: &str, args: &NodeArgs) -> Result<SetupReport> {
+pub(super) async fn init(
+    session: &CliSession,
+    host: &str,
+    args: &NodeArgs,
+    adopt_data: bool,
+) -> Result<SetupReport> {
     let data_dir = &session.data_dir;
     let settings = args.settings(host, NodeRole::Server)?;
     let _lock = lock(data_dir)?;
@@ -33,7 +38,7 @@ pub(super) async fn init(session: &CliSession, host: &str, args: &NodeArgs) -> R
         None => {
             check_store(data_dir)?;
             check_ports(&settings)?;
-            init::request(data_dir, &settings)?;
+            init::request(data_dir, &settings, adopt_data)?;
             true
         }
     };

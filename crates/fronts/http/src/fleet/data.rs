@@ -5,6 +5,7 @@
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
+use futures_util::future::join_all;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use hyper::body::Incoming;
@@ -18,7 +19,7 @@ use synod_peers::Peers;
 use synod_rest::{BODY_BYTES_MAX, Json, Problem, ProblemKind, QueryParams};
 use synod_spec::NODE_DIR;
 
-use super::local_data::{SlotLocation, local_path};
+use super::local_data::{DATA_PATH, LocalDataState, STATE_PATH, SlotLocation, local_path};
 use super::{FleetApi, peer_problem, problem};
 
 type SlotPath = Path<(String, String, u32)>;
@@ -57,6 +58,9 @@ pub(super) async fn relocate(
     if target.name == group.requested().node {
         return Ok(change(&group, Some(target.name), Vec::new()));
     }
+    if api.state(current_node(&group)?, &group).await?.moved_to.is_some() {
+        return api.rebind(&group, &target).await;
+    }
     let archive = api.download(&group).await?;
     api.install(&group, &target, ClientBody::Forwarded(archive)).await
 }
@@ -67,8 +71,13 @@ pub(super) async fn release(
 ) -> Result<Json<DataChange>, Problem> {
     let group = api.group(slot).await?;
     check_unused(&group)?;
+    let nodes = api.fleet.nodes().await.map_err(problem)?;
     api.fleet.bind(&group, None).await.map_err(problem)?;
-    Ok(change(&group, None, api.retire(&group).await))
+    let notes = api.retire(&group).await;
+    // The slot may start on its earlier nodes again. On one that misses this, it waits with a reason.
+    let live = nodes.iter().filter(|node| node.live);
+    join_all(live.map(|node| api.set_destination(&node.record, &group, None))).await;
+    Ok(change(&group, None, notes))
 }
 
 /// Fails unless the services are stopped or their node is removed. A node that is merely lost may
@@ -132,7 +141,54 @@ impl FleetApi {
     async fn download(&self, group: &DataGroup) -> Result<Incoming, Problem> {
         let node = current_node(group)?;
         group.check_stopped().map_err(problem)?;
-        self.send(node, Method::GET, group, ClientBody::empty()).await
+        self.send(node, Method::GET, DATA_PATH, group, ClientBody::empty()).await
+    }
+
+    async fn state(&self, node: &NodeRecord, group: &DataGroup) -> Result<LocalDataState, Problem> {
+        let response = self.send(node, Method::GET, STATE_PATH, group, ClientBody::empty()).await?;
+        let body = read_body(response, BODY_BYTES_MAX).await.unwrap_or_default();
+        serde_json::from_slice(&body).map_err(|error| {
+            let detail = format!("cannot read the response of node {}: {error}", node.name);
+            Problem::new(ProblemKind::Internal, detail)
+        })
+    }
+
+    /// Tells `node` where the data is now. Returns whether it has recorded that.
+    async fn set_destination(
+        &self,
+        node: &NodeRecord,
+        group: &DataGroup,
+        to: Option<&str>,
+    ) -> bool {
+        let body = ClientBody::streamed(Body::from(to.unwrap_or_default().to_owned()));
+        self.send(node, Method::PUT, STATE_PATH, group, body).await.is_ok()
+    }
+
+    /// Repeats a move whose binding was undone by a restore. The data is already on `target`.
+    async fn rebind(
+        &self,
+        group: &DataGroup,
+        target: &NodeRecord,
+    ) -> Result<Json<DataChange>, Problem> {
+        group.check_stopped().map_err(problem)?;
+        let (state, slot, name) =
+            (self.state(target, group).await?, group.requested(), &target.name);
+        let detail = match state.moved_to {
+            None if state.has_files => {
+                self.fleet.bind(group, Some(name)).await.map_err(problem)?;
+                let note = format!("node {name} already had the data, so nothing was copied");
+                return Ok(change(group, Some(name.clone()), vec![note]));
+            }
+            None => format!(
+                "the data of {slot} has left node {}, and node {name} does not have it; name the \
+                 node that does, or use `synod data import` or `synod data release`",
+                slot.node
+            ),
+            Some(next) => {
+                format!("the data of {slot} was moved from node {name} to {next}; pass --to {next}")
+            }
+        };
+        Err(Problem::new(ProblemKind::DataConflict, detail))
     }
 
     async fn install(
@@ -141,16 +197,27 @@ impl FleetApi {
         target: &NodeRecord,
         archive: ClientBody,
     ) -> Result<Json<DataChange>, Problem> {
+        let previous = current_node(group).ok();
+        let was_filled = match previous {
+            Some(node) => self.state(node, group).await.is_ok_and(|state| !state.has_empty),
+            None => false,
+        };
         let mut notes =
-            kept_copies(target, self.send(target, Method::PUT, group, archive).await?).await;
+            kept_copies(target, self.send(target, Method::PUT, DATA_PATH, group, archive).await?)
+                .await;
         if target.name != group.requested().node {
             self.fleet.bind(group, Some(&target.name)).await.map_err(problem)?;
-            // If the target had the directory too, the nodes may share its file system. The previous
+            // Unless only the previous node had files, the nodes may share a file system. The previous
             // node would then rename the new copy.
-            if !notes.is_empty() && has_absolute_path(group) {
+            if !(was_filled && notes.is_empty()) && has_absolute_path(group) {
                 notes.push(format!("node {} may still have a copy", group.requested().node));
             } else {
                 notes.extend(self.retire(group).await);
+            }
+            if let Some(node) = previous
+                && !self.set_destination(node, group, Some(&target.name)).await
+            {
+                notes.push(format!("node {} failed to record the move", node.name));
             }
             notes
                 .push("take a new backup of the cluster: older ones name the previous node".into());
@@ -162,17 +229,22 @@ impl FleetApi {
     async fn retire(&self, group: &DataGroup) -> Vec<String> {
         if !group.is_orphaned
             && let Ok(node) = current_node(group)
-            && let Ok(response) = self.send(node, Method::DELETE, group, ClientBody::empty()).await
+            && let Ok(response) =
+                self.send(node, Method::DELETE, DATA_PATH, group, ClientBody::empty()).await
         {
             return kept_copies(node, response).await;
         }
-        vec![format!("the directories on node {} are unchanged", group.requested().node)]
+        vec![format!(
+            "the directories on node {} are unchanged, and an instance there may find them",
+            group.requested().node
+        )]
     }
 
     async fn send(
         &self,
         node: &NodeRecord,
         method: Method,
+        route: &str,
         group: &DataGroup,
         body: ClientBody,
     ) -> Result<Incoming, Problem> {
@@ -183,7 +255,7 @@ impl FleetApi {
                 .filter(|job| job.spec.has_local_data())
                 .map(|job| SlotPaths::of(&job.app, &job.spec, slot.slot, job.directories.current)),
         });
-        let path = local_path(&locations.collect::<Vec<_>>());
+        let path = local_path(route, &locations.collect::<Vec<_>>());
         let request = Request::builder().method(method).uri(path).body(body);
         let request =
             request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::routing::get;
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
-use synod_agent::{LockedSlotData, SlotPaths};
+use synod_agent::{LockedSlotData, MovedData, SlotPaths};
 use synod_fleet::BoundSlot;
 use synod_http_client::ClientBody;
 use synod_rest::{Json, Problem, ProblemKind, QueryParams};
@@ -17,7 +17,17 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::task::spawn_blocking;
 
-const PATH: &str = "/v1/local/data";
+pub(super) const DATA_PATH: &str = "/v1/local/data";
+pub(super) const STATE_PATH: &str = "/v1/local/data/state";
+
+/// The state of some slots' directories on one node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LocalDataState {
+    pub(super) moved_to: Option<String>,
+    pub(super) has_files: bool,
+    /// Whether a directory is empty or missing.
+    pub(super) has_empty: bool,
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct SlotLocation {
@@ -32,14 +42,15 @@ struct SlotParams {
     slots: String,
 }
 
-pub(super) fn local_path(slots: &[SlotLocation]) -> String {
+pub(super) fn local_path(route: &str, slots: &[SlotLocation]) -> String {
     let slots = serde_json::to_vec(slots).expect("the paths of jobs are UTF-8");
-    format!("{PATH}?slots={}", String::from_iter(form_urlencoded::byte_serialize(&slots)))
+    format!("{route}?slots={}", String::from_iter(form_urlencoded::byte_serialize(&slots)))
 }
 
 pub fn local_data_routes(data_dir: &Path) -> Router {
     Router::new()
-        .route(PATH, get(export).put(import).delete(retire))
+        .route(STATE_PATH, get(state).put(set_destination))
+        .route(DATA_PATH, get(export).put(import).delete(retire))
         .with_state(data_dir.to_owned())
 }
 
@@ -55,11 +66,59 @@ fn lock(data_dir: &Path, params: &SlotParams) -> io::Result<LockedSlotData> {
     Ok(data)
 }
 
+fn directories(data_dir: &Path, params: &SlotParams) -> io::Result<Vec<PathBuf>> {
+    let mut all = Vec::new();
+    for SlotLocation { slot, paths } in serde_json::from_str::<Vec<_>>(&params.slots)? {
+        let paths = match paths {
+            Some(paths) => paths,
+            None => {
+                SlotPaths::load(data_dir, &slot.app, &slot.service, slot.slot)?.unwrap_or_default()
+            }
+        };
+        all.extend(paths.resolve(data_dir));
+    }
+    Ok(all)
+}
+
+/// Fails if the data was moved. The directories are then outdated, or shared with its new node.
+fn lock_current(data_dir: &Path, params: &SlotParams) -> io::Result<LockedSlotData> {
+    match MovedData::new(data_dir).destination(&directories(data_dir, params)?)? {
+        Some(node) => Err(io::Error::other(format!(
+            "the data was moved to node {node}; `synod data move --to {node}` binds the slot there"
+        ))),
+        None => lock(data_dir, params),
+    }
+}
+
+async fn state(
+    State(data_dir): State<PathBuf>,
+    QueryParams(params): QueryParams<SlotParams>,
+) -> Result<Json<LocalDataState>, Problem> {
+    let paths = directories(&data_dir, &params).map_err(problem)?;
+    let has_files = |path: &PathBuf| path.read_dir().is_ok_and(|mut it| it.next().is_some());
+    Ok(Json(LocalDataState {
+        moved_to: MovedData::new(&data_dir).destination(&paths).map_err(problem)?,
+        has_files: paths.iter().any(has_files),
+        has_empty: !paths.iter().all(has_files),
+    }))
+}
+
+/// Records the node that has the data now. An empty body deletes the record.
+async fn set_destination(
+    State(data_dir): State<PathBuf>,
+    QueryParams(params): QueryParams<SlotParams>,
+    node: String,
+) -> Result<(), Problem> {
+    let paths = directories(&data_dir, &params).map_err(problem)?;
+    let node = (!node.is_empty()).then_some(node.as_str());
+    MovedData::new(&data_dir).set(&paths, node).map_err(problem)
+}
+
 async fn export(
     State(data_dir): State<PathBuf>,
     QueryParams(params): QueryParams<SlotParams>,
 ) -> Result<Body, Problem> {
-    let data = lock(&data_dir, &params).map_err(problem)?;
+    let data = lock_current(&data_dir, &params).map_err(problem)?;
     data.check_present().map_err(problem)?;
     Ok(Body::new(ClientBody::written_by(move |output| {
         data.export(output).inspect_err(|error| tracing::warn!(%error, "failed to export data"))
@@ -83,7 +142,8 @@ async fn import(
             let _ = writer.write_all(&chunk).await;
         }
         drop(writer);
-        imported.await?
+        let retired = imported.await??;
+        MovedData::new(&data_dir).set(&directories(&data_dir, &params)?, None).map(|()| retired)
     };
     import.await.map(Json).map_err(problem)
 }
@@ -92,7 +152,7 @@ async fn retire(
     State(data_dir): State<PathBuf>,
     QueryParams(params): QueryParams<SlotParams>,
 ) -> Result<Json<Vec<PathBuf>>, Problem> {
-    lock(&data_dir, &params).and_then(|data| data.retire()).map(Json).map_err(problem)
+    lock_current(&data_dir, &params).and_then(|data| data.retire()).map(Json).map_err(problem)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err gives it by value")]

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{TestCluster, TestNode};
+use super::{TestCluster, TestNode, wait_until};
 
 /// `db` appends to a file at each start, and serves the file's contents as `$STARTS`.
 const APP: &str = r#"
@@ -113,6 +113,63 @@ fn an_export_replaces_the_data_of_a_removed_node() {
     server.ok(&["stop", "db"]);
     server.ok(&["data", "release", "db"]);
     assert_eq!(start_db(server), 1);
+}
+
+#[test]
+fn a_slot_waits_after_a_restore_has_undone_its_move() {
+    let cluster = cluster_with_app();
+    let server = cluster.node("s1");
+    server.ok(&["stop", "db"]);
+    server.ok(&["data", "move", "db", "--to", "s1"]);
+    assert_eq!(start_db(server), 2);
+    server.ok(&["snapshot", "save", "--with-key", "backup"]);
+    server.ok(&["stop", "db"]);
+    server.ok(&["data", "move", "db", "--to", "w1"]);
+    assert_eq!(start_db(server), 3);
+
+    server.ok(&["cluster", "leave", "--force"]);
+    server.ok(&["snapshot", "restore", "backup"]);
+    server.enter(&["cluster", "init"]).expect_stderr("had the data of notes/db slot 0");
+    server.enter(&["cluster", "init", "--adopt-data"]).expect_code(0);
+    server.wait_for("db", "the reason", |rows| {
+        rows.iter().any(|row| row.to_string().contains("data move notes/db --slot 0 --to w1"))
+    });
+    server.ok(&["stop", "db"]);
+    refuses(server, "data export db db.tar", 4, "was moved to node w1");
+    wait_until("the worker is back", || {
+        server.run(["data", "move", "db", "--to", "w1"]).stdout().contains("nothing was copied")
+    });
+    assert_eq!(start_db(server), 4);
+
+    server.ok(&["stop", "db"]);
+    server.ok(&["data", "release", "db"]);
+    server.ok(&["node", "cordon", "w1"]);
+    assert_eq!(start_db(server), 1);
+}
+
+#[test]
+fn shared_and_linked_directories_stay_in_place() {
+    let cluster = TestCluster::start(1, 1);
+    let server = cluster.node("s1");
+    let (shared, disk) = (cluster.node("w1").path("shared"), server.path("disk"));
+    server.portable_manifest(&APP.replace(r#""db""#, &format!("'{}'", shared.display())));
+    fs::write(server.path("dist/db.sh"), DB_SCRIPT).unwrap();
+    server.ok(&["node", "cordon", "w1"]);
+    assert_eq!(start_db(server), 1);
+    server.ok(&["stop", "db"]);
+    server.ok(&["data", "export", "db", "db.tar"]);
+
+    fs::rename(&shared, &disk).unwrap();
+    std::os::unix::fs::symlink(&disk, &shared).unwrap();
+    refuses(server, "data import db db.tar", 4, "is a symbolic link");
+    fs::remove_file(&shared).unwrap();
+
+    fs::create_dir(&shared).unwrap();
+    server.ok(&["data", "import", "db", "db.tar", "--to", "w1"]);
+    assert!(shared.join("starts").exists());
+    server.ok(&["down", "--all"]);
+    server.ok(&["data", "release", "notes/db"]);
+    assert!(shared.join("starts").exists());
 }
 
 #[test]

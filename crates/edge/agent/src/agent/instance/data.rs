@@ -13,8 +13,10 @@ use synod_sys::process::env_var;
 use tokio::time::sleep;
 
 use super::InstanceTask;
+use crate::moved_data::MovedData;
 use crate::one_line::one_line;
 use crate::run_as::ServiceUser;
+use crate::slot_paths::SlotPaths;
 use crate::start_check::InstanceStartError;
 use crate::volumes::{AppVolumes, create_private_dir};
 
@@ -29,6 +31,7 @@ impl InstanceTask {
         assignment: &Assignment,
         run_as: Option<&ServiceUser>,
     ) -> Result<Option<Option<DirectoryLock>>, InstanceStartError> {
+        let Some(()) = self.wait_while_moved(assignment).await else { return Ok(None) };
         let Instance { slot, directory, .. } = *assignment.instance;
         let Some(dir) = assignment.job.spec.numbered_data_dir(slot, directory) else {
             return Ok(Some(None));
@@ -41,6 +44,39 @@ impl InstanceTask {
         // files.
         run_as.map_or(Ok(()), |run_as| run_as.prepare_data_dir(&dir))?;
         Ok(Some(Some(lock)))
+    }
+
+    /// Waits while another node has the slot's directory or volumes. Returns `None` if the start is
+    /// cancelled.
+    async fn wait_while_moved(
+        &mut self,
+        Assignment { instance, job, .. }: &Assignment,
+    ) -> Option<()> {
+        if self.context.programs.is_none() || !job.spec.has_local_data() {
+            return Some(());
+        }
+        let paths = SlotPaths::of(&job.app, &job.spec, instance.slot, instance.directory);
+        let paths = paths.resolve(&self.context.data_dir);
+        let moved = MovedData::new(&self.context.data_dir);
+        loop {
+            let reason = match moved.destination(&paths) {
+                Ok(None) => return Some(()),
+                Ok(Some(node)) => format!(
+                    "its data was moved to node {node}; stop the service, and run `synod data move \
+                     {}/{} --slot {} --to {node}`",
+                    job.app, job.spec.name, instance.slot
+                ),
+                Err(error) => error.to_string(),
+            };
+            self.status.reason = Some(one_line(&reason));
+            self.report_status();
+            tokio::select! {
+                biased;
+                () = self.start_cancelled() => return None,
+                // `synod data release` changes the record without notifying instances.
+                () = sleep(LOCK_POLL_BACKOFF.max) => {}
+            }
+        }
     }
 
     /// Locks the instance's exclusive volumes. Returns `None` if the start is cancelled.
