@@ -1,8 +1,7 @@
 //! `synod node`.
 
+mod drain;
 mod view;
-
-use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -10,12 +9,9 @@ use serde_json::to_string_pretty;
 use synod_cli_session::wait::WaitArgs;
 use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
-use synod_fleet::{NodeChange, NodeSummary};
+use synod_fleet::NodeChange;
 use synod_nodes::Scheduling;
-use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, OutputFormat, Terminal};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// List, label, drain and remove the machines of a cluster.
 #[derive(Debug, Args)]
@@ -47,7 +43,7 @@ enum NodeCommand {
     Cordon(NodeName),
     /// End a cordon or a drain; instances do not move back
     Uncordon(NodeName),
-    /// Move a node's instances to other nodes, and start each replacement first
+    /// Move a node's instances to other nodes, and wait for their replacements
     Drain {
         #[command(flatten)]
         node: NodeName,
@@ -110,9 +106,10 @@ async fn execute(client: &AdminClient, terminal: &Terminal, args: &NodeArgs) -> 
         NodeCommand::Cordon(node) => schedule(node, Scheduling::Cordoned, false).await?,
         NodeCommand::Uncordon(node) => schedule(node, Scheduling::Active, false).await?,
         NodeCommand::Drain { node, force, wait } => {
+            let before = client.show_node(&node.name).await?;
             let node = schedule(node, Scheduling::Draining, *force).await?;
             match wait.timeout() {
-                Some(timeout) => wait_until_drained(client, terminal, node, timeout).await?,
+                Some(timeout) => drain::wait(client, terminal, &before, timeout).await?,
                 None => node,
             }
         }
@@ -129,36 +126,4 @@ async fn execute(client: &AdminClient, terminal: &Terminal, args: &NodeArgs) -> 
         _ => terminal.info(&view::scheduling(&node)),
     }
     Ok(())
-}
-
-async fn wait_until_drained(
-    client: &AdminClient,
-    terminal: &Terminal,
-    mut node: NodeSummary,
-    timeout: Duration,
-) -> Result<NodeSummary> {
-    let (started, name) = (Instant::now(), node.record.name.clone());
-    let mut shown = Vec::new();
-    loop {
-        let moving = node.instances.iter().filter(|instance| !instance.stays);
-        let moving: Vec<_> = moving.map(view::instance).collect();
-        if moving.is_empty() {
-            return Ok(node);
-        } else if node.record.scheduling != Scheduling::Draining {
-            let message = format!("another command ended the drain of node {name}");
-            return Err(Failure::new(FailureKind::Conflict, message).into());
-        } else if started.elapsed() > timeout {
-            let message = format!(
-                "node {name} still runs {}; the drain continues until `synod node uncordon {name}`",
-                moving.join(", ")
-            );
-            return Err(Failure::new(FailureKind::Unreachable, message).into());
-        }
-        let new = moving.iter().filter(|line| !shown.contains(*line));
-        new.for_each(|line| terminal.info(&format!("moving {line}")));
-        shown = moving;
-        // The API has no watch on nodes.
-        tokio::time::sleep(POLL_INTERVAL).await;
-        node = client.show_node(&name).await?;
-    }
 }

@@ -179,6 +179,7 @@ fn lists_or_refuses_what_is_not_converted() {
         ("restart: often", true, "`restart` is not valid"),
         ("ports: ['53:53/udp'], privileged: false", false, "not TCP"),
         ("command: a && b", false, "shell operator"),
+        ("deploy: {placement: {constraints: [node.role==manager]}}", false, "`deploy.placement`"),
         ("sysctls: [a=1]", false, "`sysctls`"),
     ] {
         let issues = check(&format!("services: {{a: {{image: a, {setting}}}}}"), &[], "").issues;

@@ -20,13 +20,17 @@ impl Service {
             && !sources.any(|source| matches!(source, MountSource::Bind(_)))
     }
 
-    /// Returns whether an instance uses a data directory or a volume on its node.
+    /// Returns whether an instance depends on a data directory or a volume on its node. A task's
+    /// anonymous volume does not count: tasks often use a database's image only for its client.
     #[must_use]
     pub fn has_local_data(&self) -> bool {
         let mut sources = self.mounts().iter().map(|mount| &mount.source);
         self.data.is_some()
-            || sources
-                .any(|source| matches!(source, MountSource::Anonymous | MountSource::Volume { .. }))
+            || sources.any(|source| match source {
+                MountSource::Anonymous => self.kind != Kind::Task,
+                MountSource::Volume { .. } => true,
+                _ => false,
+            })
     }
 
     /// Returns whether the service may have an instance in `slot`. A daemon may use any slot.

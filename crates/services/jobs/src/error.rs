@@ -73,6 +73,13 @@ pub enum ApplyError {
          `synod up` on that node, or stop the service there, copy its data and run `synod up --force`"
     )]
     DataOnOtherNode { app: String, service: String, node: String },
+    /// A running daemon would stop on every node.
+    #[error(
+        "no node matches `{}`, so daemon `{service}` would stop everywhere; nothing was changed. Correct \
+         service.{service}.place.require, or run `synod node label` first",
+        require.join("` and `")
+    )]
+    NoMatchingNode { service: String, require: Vec<String> },
     /// The release of these nodes cannot read the app.
     #[error(
         "app `{app}` needs a newer release on these nodes: {}; nothing was changed. Install it there and run \

@@ -5,7 +5,7 @@
 //! instances determine the node.
 
 use synod_placement::{CallerEnvRef, Job, JobState};
-use synod_spec::App;
+use synod_spec::{App, Service};
 
 use crate::ApplyError;
 use crate::mirror::MirroredApp;
@@ -44,7 +44,8 @@ impl MirroredApp {
 
     /// Fails if running `app` on `node` would start services without the data that they have on another node.
     pub(crate) fn check_move(&self, app: &App, node: &str) -> Result<(), ApplyError> {
-        if !app.services.values().any(|it| it.has_local_data() && !it.is_relocated()) {
+        let has_files = |spec: &Service| spec.has_local_data() || spec.owns_volume();
+        if !app.services.values().any(|it| has_files(it) && !it.is_relocated()) {
             return Ok(());
         }
         let is_here = self.home_node() == Some(node);
@@ -52,7 +53,7 @@ impl MirroredApp {
             let is_leftover = is_here && job.state == JobState::Remove;
             // A relocated service stays with its data, whichever node applies it.
             let spec = app.services.get(&job.spec.name).unwrap_or(&job.spec);
-            if job.spec.has_local_data()
+            if has_files(&job.spec)
                 && !spec.is_relocated()
                 && !is_leftover
                 && let Some(other) = self.other_node(job, node)

@@ -25,6 +25,7 @@ use crate::{
 
 pub use prepare::{JobValues, PreparedApply, RunningApps};
 
+mod daemons;
 mod diff;
 mod node_formats;
 mod prepare;

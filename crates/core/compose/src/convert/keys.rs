@@ -39,9 +39,10 @@ pub(super) const SERVICE: KeyTable = &[
         NoEffect,
         "annotations attach build.cache_from build.cache_to build.isolation build.labels \
          build.provenance build.sbom cpu_count cpu_percent credential_spec deploy.endpoint_mode \
-         deploy.labels deploy.mode deploy.placement deploy.restart_policy.window \
+         deploy.labels deploy.mode deploy.restart_policy.window \
          deploy.rollback_config deploy.update_config develop expose isolation label_file labels",
     ),
+    (Listed("in a cluster, `place` in a manifest selects the nodes"), "deploy.placement"),
     (Listed("`synod logs` has the output"), "logging"),
     (Listed("the service has no terminal, but `synod exec` has one"), "tty"),
     (Listed("`synod up --pull` pulls again"), "pull_refresh_after"),

@@ -118,6 +118,7 @@ impl From<ApplyError> for Problem {
             ApplyError::Conflict { .. } => Self::new(ProblemKind::ConcurrentChange, detail),
             ApplyError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
             ApplyError::DataOnOtherNode { .. } => Self::new(ProblemKind::AppOnOtherNode, detail),
+            ApplyError::NoMatchingNode { .. } => Self::new(ProblemKind::InvalidBody, detail),
             ApplyError::OutdatedNodes { .. } => Self::new(ProblemKind::Unsupported, detail),
             ApplyError::PathConflict { .. } => Self::new(ProblemKind::AppNameTaken, detail),
             ApplyError::Store(error) => error.into(),

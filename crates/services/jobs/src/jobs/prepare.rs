@@ -8,7 +8,7 @@ use synod_placement::{Bindings, Instance, Job, JobState};
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, Revision, SYNOD, Txn};
 
 use super::diff::{AppDiff, reset_failed_instances};
-use super::{AppTxn, Jobs, unchanged_condition};
+use super::{AppTxn, Jobs, daemons, unchanged_condition};
 use crate::keys::{self, CorruptValueError};
 use crate::version::version;
 use crate::{AppRecord, AppState, ApplyError, ApplyParams, ApplyPlan};
@@ -60,6 +60,7 @@ impl Jobs {
         let snapshot = self.read_for_apply(apply).await?;
         let AppDiff { plan, record, jobs, instances } =
             AppDiff::new(apply, values, &snapshot, self.caller.as_deref(), self.node.as_deref())?;
+        daemons::check_requirements(&*self.store, &snapshot.state, &jobs).await?;
         let old = snapshot.state.record.as_ref().map(|old| &*old.value);
         let mut change = AppTxn::new(&apply.app.name, &snapshot);
         if old != Some(&record) {

@@ -1,5 +1,7 @@
 //! Placement on real nodes. The simulator in `synod-jobs` covers failures.
 
+use std::fs;
+
 use super::{TestCluster, TestNode, wait_until};
 
 const MANIFEST: &str = r#"
@@ -33,7 +35,7 @@ fn nodes_of(server: &TestNode, service: &str) -> Vec<String> {
 fn follows_labels_and_drains() {
     let cluster = TestCluster::start(1, 1);
     let server = cluster.node("s1");
-    server.portable_manifest(MANIFEST);
+    let manifest = server.portable_manifest(MANIFEST);
     let reason = "0 of 2 nodes fit: 2 not matching `disk=ssd`";
     for command in [&["up", "--detach", "--wait", "2s"][..], &["ps"], &["why", "db"]] {
         let output = server.run(command);
@@ -47,11 +49,40 @@ fn follows_labels_and_drains() {
     assert_eq!(nodes_of(server, "web"), ["s1", "w1"]);
     assert!(server.ok(&["data", "ls"]).contains("w1"));
 
+    let typo = "[service.shipper]\nplace.require = 'disk=sdd'";
+    let text = fs::read_to_string(&manifest).unwrap().replace("[service.shipper]", typo);
+    fs::write(&manifest, text).unwrap();
+    let refused = server.run(["up", "--detach", "--wait", "2s"]);
+    refused.expect_code(2);
+    refused.expect_stderr("no node matches `disk=sdd`");
+    assert_eq!(nodes_of(server, "shipper"), ["s1", "w1"]);
+
     server.ok(&["node", "drain", "w1", "--force"]);
     wait_until("the instances have moved", || {
         nodes_of(server, "web") == ["s1", "s1"] && nodes_of(server, "shipper") == ["s1"]
     });
     assert_eq!(nodes_of(server, "db"), ["w1"]);
+}
+
+#[test]
+fn a_drain_waits_for_a_replacement_that_starts_last() {
+    let cluster = TestCluster::start(1, 1);
+    let server = cluster.node("s1");
+    let manifest = server.portable_manifest(
+        r#"
+app = "shop"
+[service.slow]
+artifact = "dist"
+run = ["sh", "-c", "sleep 2; exec ./service"]
+ports = { http = "auto" }
+update.order = "stop-first"
+"#,
+    );
+    server.ok(&["node", "cordon", "s1"]);
+    server.up(&manifest);
+    server.ok(&["node", "uncordon", "s1"]);
+    server.ok(&["node", "drain", "w1"]);
+    assert_eq!(nodes_of(server, "slow"), ["s1"]);
 }
 
 #[test]

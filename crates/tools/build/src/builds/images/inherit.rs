@@ -108,4 +108,11 @@ mod tests {
         assert!(matches!(db.mounts(), [Mount { source: MountSource::Volume { .. }, .. }]));
         assert_eq!((&*db.stop.signal, db.health.ready), ("TERM", None));
     }
+
+    #[test]
+    fn the_volume_of_an_image_does_not_bind_a_task() {
+        assert!(resolved("").has_local_data());
+        assert!(!resolved("kind = 'task'").has_local_data());
+        assert!(resolved("kind = 'task'\nvolumes.db = '/data'").has_local_data());
+    }
 }
