@@ -237,60 +237,61 @@ impl AppWatcher {
         let mut failing = BTreeSet::new();
         loop {
             tokio::select! {
-                biased;
-                () = interrupts.next() => return Ok(WaitOutcome::Interrupted),
-                () = &mut notice_timer, if !pending_shown => {
-                    pending_shown = true;
-                    let pending = last_status.as_ref().map(|status| format_pending(status, |_| true));
-                    self.terminal.info(&format!("still starting:{}", pending.unwrap_or_default()));
-                }
-                status = self.statuses.next::<AppStatus>() => {
-                    let Some(status) = status? else { return Ok(self.report_gone()) };
-                    if status.state == AppState::Run && self.is_stale(&status) {
-                        continue;
-                    }
-                    self.show(&status).await?;
-                    if status.state == AppState::Remove {
-                        // Check this first, because a removed app would also count as settled.
-                        return Ok(self.report_gone());
-                    }
-                    if is_up_to_date(&status) {
-                        self.display.finish(&status);
-                        self.print_warnings(&status).await?;
-                        return Ok(WaitOutcome::Settled);
-                    }
-                    if let Some(service) = find_failing(&status, |name| !is_retryable_task(&status, name))
-                    {
-                        let message = format!("{}/{service} keeps failing", self.app);
-                        return Err(self.unready_error(&status, &message, hint).await?.into());
-                    }
-                    if has_failed_reload(&status) {
-                        let message = format!("{} failed to reload", self.app);
-                        return Err(self.unready_error(&status, &message, hint).await?.into());
-                    }
-                    for task in retrying_tasks(&status) {
-                        if failing.insert(task.to_owned()) {
-                            self.display.info(&format!(
-                                "{}/{task} has failed; retrying for up to {deadline}, in case it \
-                                 needs a database that is slow to start; Ctrl-C stops waiting, \
-                                 and `synod down` stops the app",
-                                self.app
-                            ));
+                            biased;
+                            () = interrupts.next() => return Ok(WaitOutcome::Interrupted),
+                            () = &mut notice_timer, if !pending_shown => {
+                                pending_shown = true;
+                                let pending = last_status.as_ref().map(|status| format_pending(status, |_| true));
+                                self.terminal.info(&format!("still starting:{}", pending.unwrap_or_default()));
+                            }
+                            status = self.statuses.next::<AppStatus>() => {
+                                let Some(status) = status? else { return Ok(self.report_gone()) };
+                                if status.state == AppState::Run && self.is_stale(&status) {
+                                    continue;
+                                }
+                                self.show(&status).await?;
+                                if status.state == AppState::Remove {
+                                    // Check this first, because a removed app would also count as settled.
+                                    return Ok(self.report_gone());
+                                }
+                                if is_up_to_date(&status) {
+                                    self.display.finish(&status);
+            if self.client.is_remote() { self.display.explain_remote_urls(&status); }
+                                    self.print_warnings(&status).await?;
+                                    return Ok(WaitOutcome::Settled);
+                                }
+                                if let Some(service) = find_failing(&status, |name| !is_retryable_task(&status, name))
+                                {
+                                    let message = format!("{}/{service} keeps failing", self.app);
+                                    return Err(self.unready_error(&status, &message, hint).await?.into());
+                                }
+                                if has_failed_reload(&status) {
+                                    let message = format!("{} failed to reload", self.app);
+                                    return Err(self.unready_error(&status, &message, hint).await?.into());
+                                }
+                                for task in retrying_tasks(&status) {
+                                    if failing.insert(task.to_owned()) {
+                                        self.display.info(&format!(
+                                            "{}/{task} has failed; retrying for up to {deadline}, in case it \
+                                             needs a database that is slow to start; Ctrl-C stops waiting, \
+                                             and `synod down` stops the app",
+                                            self.app
+                                        ));
+                                    }
+                                }
+                                last_status = Some(status);
+                            }
+                            waited = &mut timeout => {
+                                let message = format!("{} is not ready after {waited}", self.app);
+                                let message = match &last_status {
+                                    Some(status) => self.unready_error(status, &message, hint).await?.message,
+                                    None => message,
+                                };
+                                return Err(Failure::new(FailureKind::TimedOut, message).into());
+                            }
+                            // Polled last, so that continuous log output cannot starve the other branches.
+                            event = self.events.next() => self.handle_event(event?),
                         }
-                    }
-                    last_status = Some(status);
-                }
-                waited = &mut timeout => {
-                    let message = format!("{} is not ready after {waited}", self.app);
-                    let message = match &last_status {
-                        Some(status) => self.unready_error(status, &message, hint).await?.message,
-                        None => message,
-                    };
-                    return Err(Failure::new(FailureKind::TimedOut, message).into());
-                }
-                // Polled last, so that continuous log output cannot starve the other branches.
-                event = self.events.next() => self.handle_event(event?),
-            }
         }
     }
 
@@ -321,35 +322,36 @@ impl AppWatcher {
         let mut was_failing = false;
         loop {
             tokio::select! {
-                biased;
-                () = interrupts.next() => {
-                    // The shutdown draws its own table.
-                    self.display.clear();
-                    return Ok(WaitOutcome::Interrupted);
-                }
-                status = self.statuses.next::<AppStatus>() => {
-                    let Some(status) = status? else { return Ok(self.report_gone()) };
-                    if status.state == AppState::Run && self.is_stale(&status) {
-                        continue;
-                    }
-                    self.show(&status).await?;
-                    let is_failing = has_failed_reload(&status);
-                    if !std::mem::replace(&mut was_failing, is_failing) && is_failing {
-                        let pending = format_pending(&status, |_| true);
-                        self.display.info(&format!("{} failed to reload:{pending}", self.app));
-                    }
-                    let is_ready = is_up_to_date(&status) && status.state == AppState::Run;
-                    if is_ready && !std::mem::replace(ready_printed, true) {
-                        if !self.display.redraws() {
-                            self.display.finish(&status);
+                            biased;
+                            () = interrupts.next() => {
+                                // The shutdown draws its own table.
+                                self.display.clear();
+                                return Ok(WaitOutcome::Interrupted);
+                            }
+                            status = self.statuses.next::<AppStatus>() => {
+                                let Some(status) = status? else { return Ok(self.report_gone()) };
+                                if status.state == AppState::Run && self.is_stale(&status) {
+                                    continue;
+                                }
+                                self.show(&status).await?;
+                                let is_failing = has_failed_reload(&status);
+                                if !std::mem::replace(&mut was_failing, is_failing) && is_failing {
+                                    let pending = format_pending(&status, |_| true);
+                                    self.display.info(&format!("{} failed to reload:{pending}", self.app));
+                                }
+                                let is_ready = is_up_to_date(&status) && status.state == AppState::Run;
+                                if is_ready && !std::mem::replace(ready_printed, true) {
+                                    if !self.display.redraws() {
+                                        self.display.finish(&status);
+                                    }
+                                    if self.client.is_remote() { self.display.explain_remote_urls(&status); }
+            let effect = if self.is_cluster { "leaves it running" } else { "stops it" };
+                                    self.display.info(&format!("{} is ready; Ctrl-C {effect}", self.app));
+                                    self.print_warnings(&status).await?;
+                                }
+                            }
+                            event = self.events.next() => self.handle_event(event?),
                         }
-                        let effect = if self.is_cluster { "leaves it running" } else { "stops it" };
-                        self.display.info(&format!("{} is ready; Ctrl-C {effect}", self.app));
-                        self.print_warnings(&status).await?;
-                    }
-                }
-                event = self.events.next() => self.handle_event(event?),
-            }
         }
     }
 

@@ -6,7 +6,8 @@ mod live;
 mod rows;
 
 pub(crate) use instances::{
-    format_links, format_urls, instance_table, instance_table_with_nodes, live_table,
+    REMOTE_URL_HINT, format_links, format_urls, instance_table, instance_table_with_nodes,
+    live_table,
 };
 pub(crate) use live::LiveDisplay;
 pub(crate) use rows::{AppRow, InstanceRow, PendingServices, PsView};

@@ -196,3 +196,37 @@ fn describe(DataChange { slots, node, notes }: DataChange) -> String {
     });
     Vec::from_iter(lines.chain(notes)).join("\n")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suggests_each_app_with_data_once() {
+        let bound = [("a", "db", 0), ("a", "db", 1), ("b", "db", 0), ("c", "web", 0)];
+        let bound = bound.map(|(app, service, slot)| BoundSlot {
+            app: app.into(),
+            service: service.into(),
+            slot,
+            node: "w1".into(),
+        });
+        let suggest =
+            |name: &str| SlotArgs { service: name.into(), slot: None }.suggest_apps(&bound);
+        assert_eq!(suggest("db").unwrap().to_string(), "name the app too: a/db or b/db");
+        assert!(suggest("cache").is_none());
+    }
+
+    #[test]
+    fn opens_only_tar_archives() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("archive");
+        let mut header = [0; 512];
+        header[257..262].copy_from_slice(b"ustar");
+        for (content, is_accepted) in [(&header[..], true), (b"short", false), (&[1; 512], false)] {
+            std::fs::write(&path, content).unwrap();
+            assert_eq!(open_archive(&path).is_ok(), is_accepted, "{content:?}");
+        }
+        let error = open_archive(directory.path()).unwrap_err();
+        assert!(error.to_string().contains("not an uncompressed tar archive"), "{error}");
+    }
+}

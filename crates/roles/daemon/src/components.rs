@@ -31,6 +31,7 @@ use node::NodeComponents;
 
 /// The shutdown timeout for each group of tasks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const REMOVED_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct DaemonComponents {
     role: RoleComponents,
@@ -122,13 +123,22 @@ impl DaemonComponents {
         }
     }
 
-    /// Stops the fronts first, then the components that process their requests.
     pub(crate) async fn stop(self) {
         self.node.data_plane.wait_until_serving().await;
+        self.stop_groups(STOP_TIMEOUT).await;
+    }
+
+    /// Waits only briefly, because a removed node's requests to the store cannot complete.
+    pub(crate) async fn stop_removed(self) {
+        self.stop_groups(REMOVED_STOP_TIMEOUT).await;
+    }
+
+    /// Stops the fronts first, then the components that process their requests.
+    async fn stop_groups(self, timeout: Duration) {
         for (group, tasks) in
             [("fronts", &self.front_tasks), ("edge", &self.agent_tasks), ("loop", &self.tasks)]
         {
-            let aborted_tasks = tasks.shutdown(STOP_TIMEOUT).await;
+            let aborted_tasks = tasks.shutdown(timeout).await;
             if !aborted_tasks.0.is_empty() {
                 tracing::warn!(part = group, tasks = ?aborted_tasks.0, "timed out waiting for tasks to stop");
             }

@@ -144,7 +144,7 @@ async fn run_components(
     let result = tokio::select! {
         result = components.wait_for_shutdown(interrupts, handle) => result,
         () = removal::wait(data_dir, handle) => {
-            components.stop().await;
+            components.stop_removed().await;
             return Ok(StopCause::Removed);
         }
     };

@@ -192,6 +192,9 @@ fn names_what_is_not_restored() {
         lines.iter().map(|line| line.split(':').next().unwrap()).collect::<Vec<_>>().join("; ")
     };
     assert_eq!(subjects(release(""), 1), "data; the file /srv/app.toml");
+    let mut relocated = release("");
+    relocated.manifest.app.path = format!("{}/shop.toml", synod_spec::PROJECT_DIR).into();
+    assert_eq!(subjects(relocated, 1), "data; your manifest");
     assert_eq!(
         subjects(release("env.A = '${env.A}'"), 2),
         "the shell variables and env files of web; configuration main of app base; secret db; \

@@ -7,7 +7,7 @@ use synod_jobs::{AppState, AppStatus};
 use synod_term::{Canvas, Terminal, WindowSize};
 
 use super::layout::fit_to_window;
-use super::{AppRow, InstanceRow, format_links, live_table};
+use super::{AppRow, InstanceRow, REMOTE_URL_HINT, format_links, live_table};
 
 /// If more instances than this enter the same state at once, only their count is printed.
 const LINES_MAX: usize = 20;
@@ -91,6 +91,13 @@ impl LiveDisplay {
             lines.extend(format_links(&app, &self.terminal));
         }
         self.terminal.info(&lines.join("\n"));
+    }
+
+    /// Says where the app's URLs work, if it has any.
+    pub(crate) fn explain_remote_urls(&mut self, status: &AppStatus) {
+        if !status.routes.is_empty() || self.rows(status).iter().any(|row| row.url.is_some()) {
+            self.info(REMOTE_URL_HINT);
+        }
     }
 
     /// Removes the table until the next update.

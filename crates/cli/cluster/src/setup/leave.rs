@@ -26,9 +26,10 @@ const DAEMON_GRACE: Duration = Duration::from_secs(3);
 const FORCED_GRACE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(session: &CliSession, force: bool) -> Result<SetupReport> {
-    let (data_dir, name) = (&session.data_dir, load_settings(session)?.name);
+    let (data_dir, settings) = (&session.data_dir, load_settings(session)?);
+    let name = &settings.name;
     if !force {
-        check_removed(data_dir, &name).await?;
+        check_removed(data_dir, &settings).await?;
     }
     let _locks = (enter::lock(data_dir)?, stop_daemon(data_dir).await?);
     for app in offline::apps(data_dir.path())? {
@@ -53,7 +54,8 @@ pub(super) async fn run(session: &CliSession, force: bool) -> Result<SetupReport
     Ok(SetupReport { json: json!({ "name": name, "kept": kept }), message })
 }
 
-async fn check_removed(data_dir: &DataDir, name: &str) -> Result<(), Failure> {
+async fn check_removed(data_dir: &DataDir, settings: &NodeSettings) -> Result<(), Failure> {
+    let name = &settings.name;
     let (kind, reason) = match is_node_listed(data_dir).await {
         Some(false) => return Ok(()),
         Some(true) => (FailureKind::Conflict, format!("the cluster still has node {name}")),
@@ -61,10 +63,19 @@ async fn check_removed(data_dir: &DataDir, name: &str) -> Result<(), Failure> {
             (FailureKind::Unreachable, format!("no server confirms that node {name} was removed"))
         }
     };
-    let message = format!(
-        "{reason}; run `synod node drain {name}` and `synod node remove {name}` on a server first, \
-         or pass --force"
-    );
+    let message = if settings.servers == [settings.address.api()] {
+        format!(
+            "{name} is the cluster's only server. To keep the cluster, first add another with \
+             `synod cluster token --server`, then drain and remove {name}. To end the cluster, run \
+             `synod cluster leave --force` here and on each worker; that stops their instances, \
+             and keeps the data"
+        )
+    } else {
+        format!(
+            "{reason}; run `synod node drain {name}` and `synod node remove {name}` on a server \
+             first, or pass --force"
+        )
+    };
     Err(Failure::new(kind, message))
 }
 

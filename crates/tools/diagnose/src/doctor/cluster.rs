@@ -340,6 +340,16 @@ pub(crate) mod tests {
         cluster_with(health.map(|health| MemberPollOutcome::Responded(Box::new(health))))
     }
 
+    /// Returns the findings for a member n3 that is up but unreachable, and for one that is silent.
+    pub(in crate::doctor) fn moved_member_findings() -> [DoctorFinding; 2] {
+        let healthy = MemberHealthReport::default;
+        let witness = MemberHealthReport { missing: vec!["n3".into()], ..healthy() };
+        let mut cluster = responding([witness, healthy(), healthy()]);
+        let unreachable = maintenance::check(&cluster).remove(0);
+        cluster[2].outcome = MemberPollOutcome::NoResponse;
+        [unreachable, check_quorum(&cluster)]
+    }
+
     #[test]
     fn compares_digests_only_at_same_index() {
         let report_at = |applied, digest: &str| MemberHealthReport {

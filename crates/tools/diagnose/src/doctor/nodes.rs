@@ -44,8 +44,21 @@ pub fn adapt_remedy(finding: &mut DoctorFinding) {
         ("`synod server --join ADDRESS`", "`synod cluster token --server`"),
         ("`synod server --join`", "`synod cluster token --server`"),
         ("`synod member remove", "`synod node remove"),
+        (
+            " on another member; otherwise check its --listen-peer and the firewall",
+            "; otherwise check that its peer port is open",
+        ),
     ] {
         finding.detail = finding.detail.replace(standalone, for_servers);
+    }
+    // A node's address is fixed when it joins.
+    if let Some((before, rest)) = finding.detail.split_once("run `synod member update ")
+        && let Some((node, after)) = rest.split_once(" URL`")
+    {
+        finding.detail = format!(
+            "{before}restore its address, or run `synod node remove {node}`, then `synod cluster \
+             leave` and `synod join` on that machine{after}"
+        );
     }
 }
 
@@ -132,6 +145,18 @@ mod tests {
     use synod_api::{BlockedPort, NodeFacts};
 
     use super::*;
+    use crate::doctor::cluster::tests::moved_member_findings;
+
+    #[test]
+    fn moved_server_is_told_to_join_again() {
+        for mut finding in moved_member_findings() {
+            assert!(finding.detail.contains("`synod member update n3 URL`"), "{finding:?}");
+            adapt_remedy(&mut finding);
+            let detail = finding.detail;
+            assert!(detail.contains("`synod node remove n3`, then"), "{detail}");
+            assert!(!detail.contains("member") && !detail.contains("--listen-peer"), "{detail}");
+        }
+    }
 
     #[test]
     fn findings_name_the_nodes() {

@@ -79,8 +79,26 @@ fn two_checkouts_deploy_and_roll_back_one_app() {
     remote(&ann, "rollback", 0);
     wait_for_version(worker, &data, "one");
     remote(&bob, "restart db", 0);
+    remote(&ann, "down --volumes", 2).expect_stderr("`synod data release APP/SERVICE`");
     remote(&ann, "down", 0).expect_stderr("notes is down");
     ann.expect_nothing_running();
+}
+
+#[test]
+fn remote_commands_explain_local_urls() {
+    const HINT: &str = "work only on the server. To publish";
+    let cluster = TestCluster::start(1, 0);
+    let laptop = log_in(&cluster, "ann");
+    write_project(&laptop, "one", "");
+    assert!(!remote(&laptop, "up -d", 0).stderr().contains(HINT));
+
+    let manifest =
+        "app = 'site'\n[service.web]\nartifact = 'dist'\nrun = './service'\nports.http = 'auto'";
+    laptop.portable_manifest(manifest);
+    remote(&laptop, "up -d", 0).expect_stderr(HINT);
+    remote(&laptop, "ps", 0).expect_stderr(HINT);
+    let server = cluster.node("s1");
+    assert!(!server.up(&server.portable_manifest(manifest)).stderr().contains(HINT));
 }
 
 #[test]

@@ -80,7 +80,11 @@ fn token_admits_one_node_in_its_role() {
     assert!(!worker.data_dir().join("root.key").exists());
     TestNode::new("w2").enter(&["join", &token]).expect_code(6);
 
-    worker.run(["cluster", "leave"]).expect_code(4);
+    for (node, advice) in [(server, "only server"), (&worker, "`synod node remove w1`")] {
+        let refusal = node.run(["cluster", "leave"]);
+        refusal.expect_code(4);
+        refusal.expect_stderr(advice);
+    }
     server.ok(&["node", "remove", "w1"]);
     worker.ok(&["cluster", "leave"]);
     worker.expect_nothing_running();
@@ -107,6 +111,12 @@ fn cluster_outlives_its_first_server() {
     let replacement = TestNode::new("s1");
     replacement.enter(&["join", &second.ok(&["cluster", "token", "--server"])]).expect_code(0);
     assert_eq!(voters(&replacement), 3);
+
+    second.ok(&["node", "remove", "s3"]);
+    let removed = cluster.node("s3");
+    wait_until("s3 stops", || removed.run(["daemon", "status"]).stdout().contains("removed"));
+    removed.ok(&["cluster", "leave"]);
+    removed.expect_nothing_running();
 }
 
 fn deploy(server: &TestNode) {
