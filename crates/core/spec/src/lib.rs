@@ -7,8 +7,10 @@ mod app;
 mod config;
 mod config_usage;
 mod container;
+mod conventions;
 mod install;
 mod listener;
+pub mod opentelemetry;
 mod path;
 mod placement;
 mod policy;
@@ -31,6 +33,7 @@ pub use container::{
     Artifact, Container, Dockerfile, DockerfileBuild, Image, ImageSource, Mount, MountSource,
     NetworkMode, NodePull, Resources,
 };
+pub use conventions::{DATA_PATH, FILES_PATH, variable_name};
 pub use install::is_install_only;
 pub use listener::Listener;
 pub use path::resolve_path;

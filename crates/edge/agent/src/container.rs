@@ -2,11 +2,7 @@
 
 use synod_shim::InstanceDirectory;
 use synod_spec::Service;
-
-/// `$SYNOD_DATA` in an image. The host's path could lie below a directory that the image closes.
-pub(crate) const DATA_PATH: &str = "/synod/data";
-/// `$SYNOD_FILES` in an image.
-pub(crate) const FILES_PATH: &str = "/synod/files";
+pub(crate) use synod_spec::{DATA_PATH, FILES_PATH};
 
 const HOSTNAME_BYTES_MAX: usize = 63;
 

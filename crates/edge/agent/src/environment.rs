@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use synod_registry::{AddressKey, StableAddress};
-use synod_spec::{App, EndpointPart, Port, Route, Service, Template, TemplateSegment};
+pub use synod_spec::variable_name;
+use synod_spec::{
+    App, EndpointPart, Port, Route, Service, Template, TemplateSegment, opentelemetry,
+};
 use synod_sys::user::SystemUser;
 
 use crate::container::DATA_PATH;
-use crate::opentelemetry;
 
 /// The stable addresses that the gateway has bound.
 pub(crate) type AddressBook = BTreeMap<AddressKey, StableAddress>;
@@ -279,12 +281,6 @@ fn set_login_variables(environment: &mut BTreeMap<String, String>, user: &System
     {
         environment.insert(name.to_owned(), value.to_owned());
     }
-}
-
-/// Converts a service or port name for use in a variable name.
-#[must_use]
-pub fn variable_name(name: &str) -> String {
-    name.to_ascii_uppercase().replace('-', "_")
 }
 
 #[cfg(test)]

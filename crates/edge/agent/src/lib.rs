@@ -28,7 +28,6 @@ mod moved_data;
 mod node_attributes;
 pub mod offline;
 mod one_line;
-mod opentelemetry;
 mod probe;
 mod process_set;
 #[cfg(test)]
@@ -45,7 +44,7 @@ mod usage;
 mod values;
 mod volumes;
 
-pub use agent::{Agent, AgentOptions, Error, GatewayProgress};
+pub use agent::{Agent, AgentOptions, Error, GatewayProgress, report_liveness};
 pub use applied_files::latest_change_ms;
 pub use caller_env::{
     ApplyCaller, EnvReference, EnvironmentStore, RollbackCaller, RollbackEnvironmentError,

@@ -5,9 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use synod_shim::MARK_VARIABLE;
-use synod_spec::{Service, Template, TemplateSegment};
+use synod_spec::{Service, Template, TemplateSegment, opentelemetry};
 
-use crate::opentelemetry;
 use crate::values::FILES_VARIABLE;
 
 /// Variables that identify an instance. They are never inherited, even if `synod up` runs in

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The prefix of all OpenTelemetry variables.
-pub(crate) const PREFIX: &str = "OTEL_";
+pub const PREFIX: &str = "OTEL_";
 
 const ENDPOINT: &str = "EXPORTER_OTLP_ENDPOINT";
 const HEADERS: &str = "EXPORTER_OTLP_HEADERS";
@@ -17,7 +17,7 @@ const SIGNALS: [(&str, &str); 3] = [
 
 /// Adds the exporter settings and the instance's identity to its environment. Variables that are
 /// already set keep their values.
-pub(crate) fn inject(
+pub fn inject(
     environment: &mut BTreeMap<String, String>,
     api_variables: &BTreeMap<String, String>,
     [app, service, instance]: [&str; 3],
@@ -75,13 +75,15 @@ fn connection_variables(
 
 /// Returns whether a command's word or a variable's value has an option such as
 /// `-Dotel.exporter.otlp.endpoint` or `--exporter_otlp_traces_endpoint`.
-pub(crate) fn sets_endpoint(text: &str) -> bool {
+#[must_use]
+pub fn sets_endpoint(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     text.split([' ', '=']).any(|word| word.contains("otlp") && word.ends_with("endpoint"))
 }
 
 /// Returns whether Synod injected the `OTEL_` variables, as in a shell that an instance opened.
-pub(crate) fn is_injected(environment: &BTreeMap<String, String>) -> bool {
+#[must_use]
+pub fn is_injected(environment: &BTreeMap<String, String>) -> bool {
     let Some(injected) = environment.get("SYNOD_TOKEN").map(|token| headers(token)) else {
         return false;
     };
