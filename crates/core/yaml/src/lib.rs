@@ -3,10 +3,14 @@
 //! Environment values such as `1.10`, `0755` and `no` must not turn into numbers and booleans.
 //! Aliases and merge keys (`<<`) are resolved during parsing.
 
+mod write;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
+
+pub use write::{escape_json, to_yaml};
 
 const DEPTH_MAX: usize = 64;
 /// Bounds the tree, because nested aliases can expand a short file exponentially.
