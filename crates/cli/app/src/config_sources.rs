@@ -12,10 +12,10 @@ use synod_term::Terminal;
 
 use crate::source_file;
 
-pub(crate) type ConfigContents = BTreeMap<String, ConfigContent>;
+pub type ConfigContents = BTreeMap<String, ConfigContent>;
 
 /// Returns the content of each configuration without `from`. Prints every problem before it fails.
-pub(crate) fn read(app: &App, terminal: &Terminal) -> Result<ConfigContents> {
+pub fn read(app: &App, terminal: &Terminal) -> Result<ConfigContents> {
     let (mut contents, mut problems) = (ConfigContents::new(), Vec::new());
     for (name, spec) in &app.configs {
         match read_content(name, spec) {
@@ -35,7 +35,7 @@ pub(crate) fn read(app: &App, terminal: &Terminal) -> Result<ConfigContents> {
 /// Fails if a service refers to a key that `contents` lacks.
 ///
 /// For a stored app this is left to the daemon, because `synod config set` may have added the key.
-pub(crate) fn check_keys(app: &App, contents: &ConfigContents, terminal: &Terminal) -> Result<()> {
+pub fn check_keys(app: &App, contents: &ConfigContents, terminal: &Terminal) -> Result<()> {
     let mut problems = Vec::new();
     for (name, content) in contents {
         let document = content.parse()?;

@@ -11,6 +11,7 @@
 
 mod convert;
 mod env_file;
+mod export;
 mod json;
 mod loader;
 mod long_syntax;
@@ -30,6 +31,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use convert::{ComposeIssue, ComposeManifest, ConvertOptions, convert};
+pub use export::{ExportOptions, ExportedProject, export};
 pub use name::dns_label;
 pub use node::{ComposeError, ComposeNode};
 pub use project::{ComposeProject, FILE_NAMES};

@@ -1,0 +1,48 @@
+//! `synod export compose`.
+
+use std::fs;
+
+use anyhow::Result;
+use clap::Args;
+use synod_cli_app::config_sources;
+use synod_cli_session::CliSession;
+use synod_cli_session::manifest_file::{self, ManifestArgs};
+use synod_compose::{ExportOptions, export};
+use synod_operation::{Failure, FailureKind};
+use synod_term::Exit;
+
+use crate::output;
+
+#[derive(Debug, Args)]
+pub(crate) struct ComposeArgs {
+    #[command(flatten)]
+    manifest: ManifestArgs,
+
+    /// Write the format of `docker stack deploy`
+    #[arg(long)]
+    swarm: bool,
+
+    /// Name built images PREFIX/APP-SERVICE
+    #[arg(long, value_name = "PREFIX")]
+    registry: Option<String>,
+}
+
+pub(crate) fn run(session: &CliSession, args: &ComposeArgs) -> Result<Exit> {
+    let app = manifest_file::read(&args.manifest, session)?;
+    if app.services.values().all(|service| service.image().is_none()) {
+        let message =
+            format!("no service of {} has an image; add `image` or `build.dockerfile`", app.name);
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
+    let configs = config_sources::read(&app, &session.terminal)?;
+    let mut root = fs::canonicalize(&app.path)?;
+    root.pop();
+    let options = ExportOptions {
+        for_swarm: args.swarm,
+        root: &root,
+        registry: args.registry.as_deref(),
+        config_value: &|name, key| configs.get(name)?.lookup(key).ok(),
+    };
+    let project = export(&app, &options);
+    output::print(&session.terminal, &[project.document], project.omissions)
+}
