@@ -12,7 +12,7 @@ use crate::outcome::CheckOutcome;
 use crate::{build, cargo, shop};
 
 /// The exit code of `run.py` if a suite was skipped and none failed.
-const EXIT_SKIPPED: i32 = 77;
+pub(crate) const EXIT_SKIPPED: i32 = 77;
 
 /// Returns the etcd binary that `interop/install.sh` installed, if any.
 pub(crate) fn etcd(root: &Path) -> Option<PathBuf> {

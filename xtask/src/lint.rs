@@ -12,8 +12,13 @@ use crate::outcome::CheckOutcome;
 use crate::{build, interop};
 
 /// The directories that mypy checks.
-const TYPED_PYTHON: [&str; 4] =
-    ["examples/hello/api", "examples/hello/web", "interop/balance", "testdata/released/0.2.0"];
+const TYPED_PYTHON: [&str; 5] = [
+    "examples/hello/api",
+    "examples/hello/web",
+    "interop/balance",
+    "interop/kubernetes",
+    "testdata/released/0.2.0",
+];
 
 /// Runs every linter, even after one has failed.
 pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {

@@ -22,6 +22,7 @@ mod features;
 mod fuzz;
 mod git;
 mod interop;
+mod kubernetes;
 mod lab;
 mod layers;
 mod liar;
@@ -81,6 +82,9 @@ enum Command {
     BenchFailover(bench_failover::BenchFailoverOptions),
     /// Compares the gateway's cost per request with that of nginx, HAProxy and Envoy, if installed.
     BenchGateway(bench_gateway::BenchGatewayOptions),
+    /// Measures the time from a ready Pod to its first request, and a server's memory with 1,000
+    /// Pods. Has the same requirements as `kubernetes`.
+    BenchKubernetes,
     /// Compares four PBFT members with three Raft members.
     BenchPbft(bench_pbft::BenchPbftOptions),
     /// Builds Synod from scratch, and prints the CPU-seconds spent on each crate.
@@ -96,6 +100,12 @@ enum Command {
         /// The suites to run, such as `patroni` [default: all].
         suites: Vec<String>,
     },
+    /// Tests Synod on a real Kubernetes node. Requires root, and the programs that
+    /// `interop/kubernetes/install.sh target/clients` installs.
+    Kubernetes {
+        /// The modules to run, such as `test_shop` [default: all].
+        modules: Vec<String>,
+    },
     /// Checks the direction of dependencies and the purity of the cores.
     Layers,
     /// Builds a Byzantine `synod`, and runs it in a PBFT store with three honest members.
@@ -109,7 +119,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Builds a tarball and a Debian package into `target/package`.
+    /// Builds a tarball, a Debian package and an OCI image into `target/package`.
     Package(package::PackageOptions),
     /// Builds each release once, from its own commit, and prints the paths of the binaries.
     Released,
@@ -192,6 +202,13 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             let synod = build::synod(&root, "dev")?;
             let has_failed = interop::run(&root, &synod, suites)? == CheckOutcome::Failed;
             Ok(ExitCode::from(u8::from(has_failed)))
+        }
+        Command::BenchKubernetes => {
+            Ok(ExitCode::from(u8::from(kubernetes::bench(&root)? != CheckOutcome::Passed)))
+        }
+        Command::Kubernetes { modules } => {
+            let outcome = kubernetes::test(&root, &build::synod(&root, "dev")?, modules)?;
+            Ok(ExitCode::from(u8::from(outcome == CheckOutcome::Failed)))
         }
         Command::Layers => {
             println!("{}", layers::check_workspace(&root)?);

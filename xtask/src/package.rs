@@ -1,7 +1,10 @@
-//! `cargo xtask package`: a tarball and a Debian package of the `dist` build, in `target/package`.
+//! `cargo xtask package`: a tarball, a Debian package and an OCI image of the `dist` build, in
+//! `target/package`.
 //!
-//! Both hold the same tree: the program, its manual pages and completions, systemd's units, licences.
+//! The packages hold the same tree: the program, its manual pages and completions,
+//! systemd's units, licences.
 
+mod image;
 mod licences;
 mod smoke_test;
 
@@ -73,6 +76,8 @@ pub(crate) fn run(
         smoke_test::tarball(&tarball)?;
     }
 
+    println!("{}", build_image(root, &stage.path().join(&name).join("bin/synod"), &out)?.display());
+
     if ["dpkg-deb", "dpkg-shlibdeps"].iter().any(|tool| build::find_program(tool).is_none()) {
         eprintln!(
             "== NO DEBIAN PACKAGE: it requires dpkg-deb and dpkg-shlibdeps (apt-get install \
@@ -90,6 +95,14 @@ pub(crate) fn run(
     } else {
         Ok(CheckOutcome::Passed)
     }
+}
+
+/// Builds the image of `program` in the directory `out`, and returns the path of its archive.
+pub(crate) fn build_image(root: &Path, program: &Path, out: &Path) -> anyhow::Result<PathBuf> {
+    let archive = out.join(format!("synod-{VERSION}-{}.oci.tar", std::env::consts::ARCH));
+    image::build(program, &licences::copyright_file(root)?, &archive)
+        .context("cannot build the image, which needs binutils, ca-certificates and tzdata")?;
+    Ok(archive)
 }
 
 /// Creates the tree that is installed below `/usr` or `/usr/local`.

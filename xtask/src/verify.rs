@@ -43,9 +43,9 @@ pub(crate) fn run(root: &Path, options: &VerifyOptions) -> ExitCode {
     };
     eprintln!("\nverify:");
     for report in &reports {
-        eprintln!("  {:<10}{}", report.step.name(), report.status.summary(is_ci));
+        eprintln!("  {:<11}{}", report.step.name(), report.status.summary(is_ci));
     }
-    eprintln!("  {:<19}{}", "elapsed", format_minutes(runner.elapsed()));
+    eprintln!("  {:<20}{}", "elapsed", format_minutes(runner.elapsed()));
     ExitCode::from(u8::from(reports.iter().any(|report| report.status.is_failure(is_ci))))
 }
 
@@ -70,6 +70,9 @@ impl StepRunner<'_> {
         reports.extend(unaffected.map(|step| StepReport { step, status: StepStatus::Unaffected }));
         if self.options.all {
             reports.extend(self.run_in_series(&VerifyStep::ONLY_WITH_ALL));
+        } else if !suites.contains(&VerifyStep::Kubernetes) {
+            reports
+                .push(StepReport { step: VerifyStep::Kubernetes, status: StepStatus::Unaffected });
         }
         reports
     }
@@ -82,7 +85,7 @@ impl StepRunner<'_> {
             .and_then(|files| Ok(selection::select(&files, &changes::crate_graph(self.root)?)));
         selected.unwrap_or_else(|error| {
             eprintln!("selecting every suite: {error:#}");
-            selection::all_suites()
+            [selection::all_suites(), vec![VerifyStep::Kubernetes]].concat()
         })
     }
 
@@ -129,7 +132,8 @@ impl StepRunner<'_> {
 
 fn is_too_late(step: VerifyStep, options: &VerifyOptions, elapsed: Duration) -> bool {
     let is_requested = options.all || options.steps.contains(&step);
-    elapsed >= TIME_LIMIT && !is_requested && selection::all_suites().contains(&step)
+    let is_suite = step == VerifyStep::Kubernetes || selection::all_suites().contains(&step);
+    elapsed >= TIME_LIMIT && !is_requested && is_suite
 }
 
 /// Runs `background` on a new thread.

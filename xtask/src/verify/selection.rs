@@ -34,13 +34,22 @@ pub(super) fn all_suites() -> Vec<VerifyStep> {
 }
 
 /// Returns the suites that `files` affect, starting with the suite that the most files affect.
+/// The Kubernetes suite is selected rarely, and then comes first.
 pub(super) fn select(files: &BTreeSet<String>, crates: &CrateGraph) -> Vec<VerifyStep> {
     let mut counts = SUITES.map(|(step, paths)| {
         let inputs = with_dependencies(paths, crates);
         (step, files.iter().filter(|file| affects(file, &inputs, crates)).count())
     });
     counts.sort_by_key(|&(_, count)| Reverse(count));
-    counts.into_iter().filter(|&(_, count)| count > 0).map(|(step, _)| step).collect()
+    let affected = counts.into_iter().filter(|&(_, count)| count > 0).map(|(step, _)| step);
+    let has_kubernetes = files.iter().any(|file| is_kubernetes_code(file));
+    has_kubernetes.then_some(VerifyStep::Kubernetes).into_iter().chain(affected).collect()
+}
+
+/// Goes by the path alone, because crates of every layer have a module for Kubernetes.
+fn is_kubernetes_code(file: &str) -> bool {
+    let parts = ["kube", "k8s", "crates/services/workloads/", "examples/shop/", "package/image"];
+    !file.starts_with("docs/") && parts.iter().any(|part| file.contains(part))
 }
 
 fn with_dependencies<'a>(paths: &[&'a str], crates: &'a CrateGraph) -> BTreeSet<&'a str> {
@@ -66,7 +75,7 @@ fn affects(file: &str, inputs: &BTreeSet<&str>, crates: &CrateGraph) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::VerifyStep::{Fuzz, Interop, Kills, Package, Seeds, Shop};
+    use super::VerifyStep::{Fuzz, Interop, Kills, Kubernetes, Package, Seeds, Shop};
     use super::*;
 
     #[track_caller]
@@ -113,6 +122,12 @@ mod tests {
     fn the_most_affected_suite_comes_first() {
         let files = ["Cargo.lock", "fuzz/a.rs", "fuzz/b.rs", "interop/run.py"];
         check(&files, &[Fuzz, Interop, Shop, Package, Kills, Seeds]);
+    }
+
+    #[test]
+    fn kubernetes_code_selects_its_suite() {
+        check(&["crates/http/src/kubernetes.rs"], &[Kubernetes, Shop, Interop, Package]);
+        check(&["docs/kubernetes/traffic.md"], &[]);
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use crate::outcome::CheckOutcome;
 use crate::{
-    build, cargo, disks, features, fuzz, interop, lab, layers, liar, lint, package, readme, shop,
-    takeover, torture, torture_events,
+    build, cargo, disks, features, fuzz, interop, kubernetes, lab, layers, liar, lint, package,
+    readme, shop, takeover, torture, torture_events,
 };
 
 /// The variants are in the order of `verify --all`.
@@ -27,6 +27,7 @@ pub(super) enum VerifyStep {
     Fuzz,
     Kills,
     Seeds,
+    Kubernetes,
     Takeover,
     Events,
     Torture,
@@ -41,8 +42,10 @@ impl VerifyStep {
     pub(super) const WITHOUT_CLIENTS: [Self; 6] =
         [Self::Fmt, Self::Layers, Self::Features, Self::Deny, Self::Clippy, Self::Run];
     pub(super) const WITH_CLIENTS: [Self; 2] = [Self::Lint, Self::Test];
-    /// The steps that need extra builds, or whose results depend on the machine.
-    pub(super) const ONLY_WITH_ALL: [Self; 7] = [
+    /// The steps that need extra builds, or whose results depend on the machine. `Kubernetes` also
+    /// runs after a change to its own code.
+    pub(super) const ONLY_WITH_ALL: [Self; 8] = [
+        Self::Kubernetes,
         Self::Takeover,
         Self::Events,
         Self::Torture,
@@ -91,6 +94,7 @@ impl VerifyStep {
             Self::Kills => lab::replay_mutant_kills(root).map(CheckOutcome::passed_if),
             Self::Seeds if all => lab::run_all_seeds(root).map(CheckOutcome::passed_if),
             Self::Seeds => lab::run_first_seeds(root).map(CheckOutcome::passed_if),
+            Self::Kubernetes => kubernetes::test(root, &synod()?, &[]),
             Self::Takeover => takeover::run(root),
             Self::Events => {
                 torture_events::run_briefly(root, &synod()?).map(CheckOutcome::passed_if)
