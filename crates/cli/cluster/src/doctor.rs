@@ -11,8 +11,8 @@ use clap::Args;
 use synod_cli_session::{CliSession, block_on};
 use synod_datadir::DataDir;
 use synod_diagnose::doctor::{
-    CheckState, DoctorFinding, certificates, cluster, containers, disk, gateway, nodes, pbft,
-    secrets,
+    CheckState, DoctorFinding, certificates, cluster, containers, disk, gateway, kubernetes, nodes,
+    pbft, secrets,
 };
 use synod_enroll::ServerMember;
 use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
@@ -85,6 +85,7 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
                     if session.data_dir.has_cluster_view() {
                         findings.iter_mut().for_each(nodes::adapt_remedy);
                         findings.extend(nodes::check(&client).await);
+                        kubernetes::extend(&client, &mut findings).await;
                     }
                     findings.extend(secrets::check_key_file(session.data_dir.path()));
                     findings.extend(containers::check_if_used(session.data_dir.path()));

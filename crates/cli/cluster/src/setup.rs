@@ -158,6 +158,7 @@ async fn token(
         load_settings(session)?;
     }
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
+    session.refuse_on_kubernetes("use `synod kube install --servers N --gateways N`").await?;
     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
     let response = client.create_join_token(&JoinTokenBody { server, ttl_ms }).await?;
     if output == OutputFormat::Json {

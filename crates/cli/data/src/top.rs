@@ -17,6 +17,7 @@ use tokio::time::sleep;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum delay before a finished request appears in the counts.
 const REPORT_LAG_MS: u64 = 1000;
+const NO_POD_METRICS: &str = "Kubernetes reports no CPU and memory; they need metrics-server";
 
 /// Show live request rates, errors, latency, CPU and memory of services.
 ///
@@ -73,6 +74,7 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
         && terminal.can_redraw()
         && terminal.stdout_is_terminal();
     let (mut interrupts, mut canvas) = (Interrupts::new()?, Canvas::default());
+    let is_kubernetes = data_dir.has_cluster_view() && client.kube_namespace().await?.is_some();
     let mut before = client.show_usage(&params).await?;
     loop {
         tokio::select! {
@@ -82,7 +84,18 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
         }
         let now = client.show_usage(&params).await?;
         let rows = rows(&before, &now);
+        let lacks_metrics = is_kubernetes && rows.iter().all(|row| row.memory_bytes == 0);
+        let render = |terminal: &Terminal, width| {
+            if is_kubernetes {
+                pod_table(&rows, lacks_metrics).render(terminal, width)
+            } else {
+                table(&rows, terminal, width)
+            }
+        };
         if !is_live {
+            if lacks_metrics {
+                terminal.info(NO_POD_METRICS);
+            }
             now.missing_nodes.values().for_each(|message| session.warn_missing_node(message));
         }
         if args.output == OutputFormat::Json {
@@ -90,11 +103,11 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
             return Ok(Exit::Success);
         }
         if !is_live {
-            terminal
-                .print(&table(&rows, &terminal.for_stdout(), terminal.stdout_width()).join("\n"))?;
+            terminal.print(&render(&terminal.for_stdout(), terminal.stdout_width()).join("\n"))?;
             return Ok(Exit::Success);
         }
-        let mut lines = table(&rows, terminal, terminal.width());
+        let mut lines = render(terminal, terminal.width());
+        lines.extend(lacks_metrics.then(|| terminal.paint(Tone::Dim, NO_POD_METRICS)));
         let missing = now.missing_nodes.keys().map(|node| format!("node {node} did not respond"));
         lines.splice(..0, missing.map(|line| terminal.paint(Tone::Warning, &line)));
         // The cursor needs one more row.
@@ -105,6 +118,21 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
 }
 
 fn table(rows: &[TopRow], terminal: &Terminal, width: usize) -> Vec<String> {
+    build_table(rows).render(terminal, width)
+}
+
+/// Omits the figures that Kubernetes does not report.
+fn pod_table(rows: &[TopRow], lacks_metrics: bool) -> Table<10> {
+    let mut table = build_table(rows);
+    table.hide_column("FILES");
+    if lacks_metrics {
+        table.hide_column("CPU");
+        table.hide_column("MEMORY");
+    }
+    table
+}
+
+fn build_table(rows: &[TopRow]) -> Table<10> {
     let mut table = Table::new([
         "SERVICE", "READY", "REQ/S", "ERR/S", "P50", "P99", "CPU", "MEMORY", "FILES", "RESTARTS",
     ]);
@@ -129,7 +157,7 @@ fn table(rows: &[TopRow], terminal: &Terminal, width: usize) -> Vec<String> {
             row.restarts.to_string().into(),
         ]);
     }
-    table.render(terminal, width)
+    table
 }
 
 fn format_rate(rate: f64) -> String {

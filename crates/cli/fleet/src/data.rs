@@ -110,8 +110,10 @@ impl SlotArgs {
 pub fn run(session: &CliSession, args: &DataArgs) -> Result<Exit> {
     run_app_command(session, async {
         let terminal = &session.terminal;
-        let (json, text) =
-            execute(&crate::connect(session).await?, terminal, &args.command).await?;
+        let client = crate::connect(session).await?;
+        let remedy = "`kubectl get pvc` lists the volumes, and `kubectl cp` copies their files";
+        session.refuse_on_kubernetes(remedy).await?;
+        let (json, text) = execute(&client, terminal, &args.command).await?;
         terminal.print(&if args.output == OutputFormat::Json { json } else { text })?;
         Ok(Exit::Success)
     })

@@ -64,6 +64,19 @@ enum NodeCommand {
     },
 }
 
+impl NodeCommand {
+    /// Returns the command that replaces this one on Kubernetes.
+    fn kubectl_verb(&self) -> Option<&'static str> {
+        match self {
+            Self::Ls | Self::Show(_) | Self::Remove { .. } => None,
+            Self::Label { .. } => Some("label node"),
+            Self::Cordon(_) => Some("cordon"),
+            Self::Uncordon(_) => Some("uncordon"),
+            Self::Drain { .. } => Some("drain"),
+        }
+    }
+}
+
 #[derive(Debug, Args)]
 struct NodeName {
     /// The node's name
@@ -80,7 +93,11 @@ fn parse_label(text: &str) -> Result<(String, Option<String>), &'static str> {
 
 pub fn run(session: &CliSession, args: &NodeArgs) -> Result<Exit> {
     run_app_command(session, async {
-        execute(&crate::connect(session).await?, &session.terminal, args).await?;
+        let client = crate::connect(session).await?;
+        if let Some(verb) = args.command.kubectl_verb() {
+            session.refuse_on_kubernetes(&format!("use `kubectl {verb} NODE`")).await?;
+        }
+        execute(&client, &session.terminal, args).await?;
         Ok(Exit::Success)
     })
 }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use synod_correlate::printable;
 use synod_datadir::DataDir;
 use synod_logs::LogReader;
+use synod_operation::{Failure, FailureKind};
 use synod_peers::NodeSettings;
 use synod_term::{Exit, Terminal};
 
@@ -41,6 +42,16 @@ impl CliSession {
     pub fn warn_missing_node(&self, message: &str) {
         let message = printable(message, false);
         self.terminal.error(&format!("warning: the output is incomplete, because {message}"));
+    }
+
+    /// Fails with `remedy` if the daemon runs on Kubernetes.
+    pub async fn refuse_on_kubernetes(&self, remedy: &str) -> Result<()> {
+        // The command itself reports a daemon that does not respond.
+        if let Ok(Some(_)) = self.data_dir.client().kube_namespace().await {
+            let message = format!("this command does not apply on Kubernetes; {remedy}");
+            return Err(Failure::new(FailureKind::Usage, message).into());
+        }
+        Ok(())
     }
 
     /// Runs `request`, and retries it if the daemon exits or restarts meanwhile. `request` must be

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use crate::latency::diagnose_latency;
+use crate::pods::api_server_cause;
 use crate::request_failure::RequestFailure;
 use crate::root_cause::RootCause;
 use crate::rules::DISK_FULL;
@@ -43,6 +44,7 @@ pub fn diagnose_services(facts: &SystemFacts, selected: Option<(&str, &str)>) ->
     let full_disks =
         facts.disks.iter().filter(|disk| !disk_is_reported && disk.is_full() && is_relevant(disk));
     let mut causes: Vec<_> = full_disks.map(DiskFacts::cause).collect();
+    causes.extend(facts.kubernetes_error.as_deref().map(api_server_cause));
     causes.extend(root_causes.iter().map(|root_cause| root_cause.to_cause(facts, selected)));
     causes.extend(
         facts

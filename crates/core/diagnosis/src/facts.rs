@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use synod_k8s::PodProblems;
 use synod_placement::{Instance, InstanceStatus, JobSummary};
 use synod_spec::Need;
 
@@ -11,6 +12,10 @@ use crate::RequestTrace;
 #[derive(Clone, Debug, Default)]
 pub struct SystemFacts {
     pub is_cluster: bool,
+    /// Empty outside Kubernetes.
+    pub pods: PodProblems,
+    /// The reason why `pods` could not be read.
+    pub kubernetes_error: Option<String>,
     /// The services, of one app or of all.
     pub services: Vec<ServiceFacts>,
     /// The disks that services write to.

@@ -19,6 +19,7 @@ mod later_work;
 mod line_kind;
 mod output;
 mod placement;
+mod pods;
 mod request_failure;
 mod response;
 mod root_cause;

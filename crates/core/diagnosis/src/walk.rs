@@ -5,6 +5,7 @@ use synod_text::format_size;
 
 use crate::output::{RuleMatch, exit_error, fatal_match, last_error, last_match};
 use crate::placement::placement_cause;
+use crate::pods::with_pod_problem;
 use crate::root_cause::RootCause;
 use crate::rules::{CONNECTION_FAILED, OUT_OF_MEMORY, PORT_TAKEN, UNKNOWN};
 use crate::{Reason, ServiceFacts, SystemFacts};
@@ -45,7 +46,7 @@ impl<'a> DependencyWalk<'a> {
         {
             return Some(root_cause);
         }
-        let mut root_cause = local_cause(service)?;
+        let mut root_cause = with_pod_problem(self.facts, service, local_cause(service))?;
         if let Some(other) = self
             .facts
             .service_mentioned_in(&root_cause.description)

@@ -30,7 +30,7 @@ pub fn trace_id(word: &str) -> Option<String> {
 
 /// Tracks the last level in each stream of a slot, which continuation lines inherit.
 #[derive(Debug, Default)]
-pub(crate) struct LevelTracker {
+pub struct LevelTracker {
     last_levels: Vec<(String, LogStream, Option<LogLevel>)>,
 }
 
@@ -48,7 +48,8 @@ impl LogFilter {
     }
 
     /// Returns whether the filter matches every line.
-    pub(crate) fn is_empty(&self) -> bool {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }

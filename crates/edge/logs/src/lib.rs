@@ -20,11 +20,11 @@ mod segment_reader;
 mod tail;
 mod writer;
 
-pub use filter::{LogFilter, trace_id};
+pub use filter::{LevelTracker, LogFilter, trace_id};
 pub use line::{LogLevel, LogLine};
 pub use query::remote::{ClusterLogs, LogEvent, LogFuture, LogSender, LoggedServices};
 pub use query::{LogLines, LogQuery, LogReader};
-pub use record::LogStream;
+pub use record::{LogStream, SegmentRecord};
 pub use segment::{SegmentLimits, slot_directory};
 pub use tail::TailBuffer;
 pub use writer::LogWriter;

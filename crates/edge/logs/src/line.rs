@@ -103,12 +103,8 @@ impl LogLevel {
 
 impl LogLine {
     /// Creates a line from a record. Only complete lines are parsed as JSON.
-    pub(crate) fn new(
-        service: &str,
-        slot: u32,
-        record: &SegmentRecord<'_>,
-        continued: bool,
-    ) -> Self {
+    #[must_use]
+    pub fn new(service: &str, slot: u32, record: &SegmentRecord<'_>, continued: bool) -> Self {
         let mut line = Self {
             at_us: record.at_us,
             service: service.to_owned(),

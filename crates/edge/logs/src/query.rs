@@ -51,6 +51,13 @@ impl LogQuery {
     pub fn new(app: impl Into<String>) -> Self {
         Self { app: app.into(), ..Self::default() }
     }
+
+    /// Checks the time, instance and content of a line. `levels` must see a slot's lines in order.
+    pub fn matches(&self, levels: &mut LevelTracker, line: &LogLine) -> bool {
+        self.since_ms.is_none_or(|since_ms| line.at_us / 1000 >= since_ms)
+            && self.instance.as_ref().is_none_or(|instance| *instance == line.instance)
+            && self.filter.matches(levels, line)
+    }
 }
 
 /// Reads the logs kept in a data directory, which needs no daemon, or those of a cluster.
@@ -242,7 +249,7 @@ impl SlotMerger {
             // Check for cancellation, or a flood of non-matching lines would keep the thread alive.
             while slot.next.is_none() && !slot.exhausted && !sender.is_closed() {
                 match slot.cursor.next()? {
-                    Some(line) if matches_query(&self.query, &mut slot.levels, &line) => {
+                    Some(line) if self.query.matches(&mut slot.levels, &line) => {
                         slot.next = Some(line);
                     }
                     Some(_) => {}
@@ -330,12 +337,6 @@ enum StartPosition {
     Beginning,
     /// The position given by the query's `tail` or `since_ms`.
     FromQuery,
-}
-
-fn matches_query(query: &LogQuery, levels: &mut LevelTracker, line: &LogLine) -> bool {
-    query.since_ms.is_none_or(|since_ms| line.at_us / 1000 >= since_ms)
-        && query.instance.as_ref().is_none_or(|instance| *instance == line.instance)
-        && query.filter.matches(levels, line)
 }
 
 /// Returns the names and paths of the subdirectories, or none if `parent` does not exist.

@@ -51,14 +51,14 @@ pub(crate) fn utf8_prefix_len(text: &[u8], max: usize) -> usize {
 
 /// A record, borrowing from the segment's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentRecord<'a> {
+pub struct SegmentRecord<'a> {
     /// Microseconds since the Unix epoch.
-    pub(crate) at_us: u64,
-    pub(crate) stream: LogStream,
+    pub at_us: u64,
+    pub stream: LogStream,
     /// Whether the line continues in the next record.
-    pub(crate) continues: bool,
-    pub(crate) instance: &'a str,
-    pub(crate) line: &'a [u8],
+    pub continues: bool,
+    pub instance: &'a str,
+    pub line: &'a [u8],
 }
 
 impl<'a> SegmentRecord<'a> {

@@ -34,6 +34,7 @@ const ROLES: &[(&str, UserRole, UserRole)] = &[
     ("/v1/apps/*/subscriptions/**", Viewer, Operator),
     ("/v1/apps/*/timers", Viewer, Operator),
     ("/v1/apps/*/tx", Operator, Operator),
+    ("/v1/apps/*/volumes", Operator, Operator),
     ("/v1/apps/*/watch", Viewer, Operator),
     ("/v1/blobs/**", Operator, Operator),
     ("/v1/certificates/**", Viewer, Operator),
@@ -62,7 +63,9 @@ const ROLES: &[(&str, UserRole, UserRole)] = &[
     ("/v1/view/console", Viewer, Operator),
     ("/v1/view/exec/*", Operator, Operator),
     ("/v1/view/logs", Viewer, Viewer),
+    ("/v1/view/pods", Viewer, Admin),
     ("/v1/view/variables/*", Operator, Operator),
+    ("/v1/volumes", Viewer, Admin),
 ];
 
 /// Checks a request. `path` is not decoded or normalized, and the router matches the same text.

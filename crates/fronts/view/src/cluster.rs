@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tower_service::Service;
 
 use self::counters::CounterLedger;
-use crate::LocalNode;
+use crate::{LocalNode, PodView};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node whose request takes this long to fail is skipped until it responds again.
@@ -38,6 +38,7 @@ pub(crate) const FACTS_PATH: &str = "/v1/local/facts";
 pub struct ClusterView {
     pub(crate) local: LocalNode,
     pub(crate) ledger: Arc<tokio::sync::Mutex<CounterLedger>>,
+    pub(crate) pods: Option<PodView>,
     local_routes: Router,
     /// The ids of the nodes that are skipped, so that they do not delay every request.
     silent: Arc<Mutex<BTreeSet<String>>>,
@@ -50,13 +51,27 @@ pub struct NodeResponses<T> {
 
 impl ClusterView {
     #[must_use]
-    pub fn new(local: LocalNode) -> Self {
-        Self { local_routes: local.routes(), local, ledger: Arc::default(), silent: Arc::default() }
+    pub fn new(local: LocalNode, pods: Option<PodView>) -> Self {
+        Self {
+            local_routes: local.routes(),
+            local,
+            pods,
+            ledger: Arc::default(),
+            silent: Arc::default(),
+        }
     }
 
     #[must_use]
     pub fn log_reader(&self) -> LogReader {
-        LogReader::new(self.local.data_dir()).with_cluster(Arc::new(self.clone()))
+        LogReader::new(self.local.data_dir()).with_cluster(match &self.pods {
+            Some(pods) => Arc::new(pods.clone()),
+            None => Arc::new(self.clone()),
+        })
+    }
+
+    #[must_use]
+    pub fn is_kubernetes(&self) -> bool {
+        self.pods.is_some()
     }
 
     pub async fn missing_nodes(&self) -> MissingNodes {

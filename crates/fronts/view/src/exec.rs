@@ -30,7 +30,7 @@ use crate::cluster::no_response;
 use crate::{ClusterView, LocalNode, internal};
 pub use frame::{EXEC_PROTOCOL, ExecFrame, ExecStart, INPUT_WINDOW};
 
-const EXEC_TASK: TaskKind = TaskKind::transient("exec");
+pub(crate) const EXEC_TASK: TaskKind = TaskKind::transient("exec");
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +127,7 @@ async fn connect(peers: &Peers, node: &NodeRecord) -> Result<Upgraded, Problem> 
     hyper::upgrade::on(response).await.map_err(|error| unreachable(no_response(node, error)))
 }
 
-fn switch_protocols() -> Response {
+pub(crate) fn switch_protocols() -> Response {
     let headers = [(CONNECTION, "upgrade"), (UPGRADE, EXEC_PROTOCOL)];
     (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
 }

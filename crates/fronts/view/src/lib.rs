@@ -2,13 +2,15 @@
 //!
 //! Printed logs and live counters stay on their node. Each [`LocalNode`] serves them under
 //! `/v1/local`. A server's [`ClusterView`] merges them for its own fronts, and for the command line
-//! under `/v1/view`. Results name the nodes that did not respond.
+//! under `/v1/view`. Results name the nodes that did not respond. On Kubernetes, a [`PodView`]
+//! supplies everything that concerns instances.
 
 mod checks;
 mod cluster;
 mod exec;
 mod local;
 mod logs;
+mod pods;
 mod routes;
 
 pub use cluster::counters::ClusterCounters;
@@ -17,6 +19,7 @@ pub use exec::{
     EXEC_PROTOCOL, ExecFrame, ExecStart, ExecTarget, INPUT_WINDOW, describe_spawn_error,
 };
 pub use local::LocalNode;
+pub use pods::PodView;
 
 use synod_rest::{Problem, ProblemKind};
 

@@ -1,7 +1,7 @@
 //! Serves log queries as streams of events, for one node or for all.
 
 mod feed;
-mod merge;
+pub(crate) mod merge;
 
 use std::io;
 use std::sync::Arc;

@@ -24,11 +24,15 @@ impl LocalNode {
 impl ClusterView {
     /// Returns the routes that the command line calls.
     pub fn routes(&self) -> Router {
-        Router::new()
-            .route("/v1/view/checks", get(checks::read_all))
-            .route("/v1/view/exec/{node}", post(exec::relay))
-            .route("/v1/view/variables/{node}", post(exec::relay_variables))
-            .with_state(self.clone())
+        let instances = match &self.pods {
+            Some(pods) => pods.routes(),
+            None => Router::new()
+                .route("/v1/view/exec/{node}", post(exec::relay))
+                .route("/v1/view/variables/{node}", post(exec::relay_variables))
+                .with_state(self.clone()),
+        };
+        instances
+            .route("/v1/view/checks", get(checks::read_all).with_state(self.clone()))
             .merge(logs::routes("/v1/view/logs", self.log_reader(), &self.local.tasks))
     }
 }

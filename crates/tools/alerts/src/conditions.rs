@@ -84,8 +84,12 @@ impl Conditions {
     }
 
     async fn lost_nodes(&self) -> Result<Vec<Alert>> {
+        let namespace = self.client.kube_namespace().await?;
         let alerts = self.client.list_nodes().await?.nodes.into_iter().filter_map(|node| {
-            let cause = why::lost_node(&node)?;
+            let cause = match &namespace {
+                Some(namespace) => why::lost_pod(&node, namespace)?,
+                None => why::lost_node(&node)?,
+            };
             let id =
                 AlertId { kind: AlertKind::NodeLost, app: None, subject: Some(node.record.name) };
             Some(Alert::from_cause(id, &cause))

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod containers;
 pub mod disk;
 pub mod gateway;
+pub mod kubernetes;
 mod maintenance;
 pub mod nodes;
 pub mod pbft;

@@ -21,7 +21,7 @@ use synod_logs::LogReader;
 
 use crate::stalled;
 pub use facts::diagnose_offline;
-pub use nodes::lost_node;
+pub use nodes::{lost_node, lost_pod};
 pub use trace::diagnose_trace;
 pub use work::diagnose_work;
 

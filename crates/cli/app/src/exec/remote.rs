@@ -55,8 +55,14 @@ pub(super) async fn locate(
         Some((rank, node, instance.id))
     });
     let started: Vec<_> = started.collect();
-    let server = client.show_health().await?.info.node;
-    if may_be_local && started.iter().all(|(_, node, _)| *node == server) {
+    let server = client.show_health().await?.info;
+    if server.kubernetes.is_some() && started.is_empty() {
+        let place = only_node.map(|node| format!(" on node {node}")).unwrap_or_default();
+        let message =
+            format!("{app}/{service} has no running Pod{place}; `synod ps {app}` shows its state");
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    }
+    if may_be_local && started.iter().all(|(_, node, _)| *node == server.node) {
         return Ok(None);
     }
     let newest = started.into_iter().max().map(|(_, node, id)| (node, Some(id)));

@@ -23,14 +23,17 @@ pub(crate) fn instance_table(
     build_table(rows, name, |_| true).render(terminal, width)
 }
 
-/// Like [`instance_table`], with a last column for the node. Long reasons never displace it.
+/// Like [`instance_table`], with a last column for the Pod or the node. Long reasons never
+/// displace it.
 pub(crate) fn instance_table_with_nodes(
     rows: &[InstanceRow],
     terminal: &Terminal,
     width: usize,
 ) -> Vec<String> {
-    let nodes = rows.iter().map(|row| row.node.clone().unwrap_or_else(|| "-".into()));
-    let cells: Vec<_> = [terminal.paint(Tone::Dim, "NODE")].into_iter().chain(nodes).collect();
+    let header = if rows.iter().any(|row| row.pod.is_some()) { "POD" } else { "NODE" };
+    let places = rows.iter().map(|row| row.pod.as_ref().or(row.node.as_ref()));
+    let places = places.map(|name| name.map_or("-", String::as_str).to_owned());
+    let cells: Vec<_> = [terminal.paint(Tone::Dim, header)].into_iter().chain(places).collect();
     let column_width = 2 + cells.iter().map(|cell| display_width(cell)).max().unwrap_or(0);
     let mut lines = instance_table(rows, terminal, width.saturating_sub(column_width));
     // An indented line continues the row above it.

@@ -240,6 +240,7 @@ fn distinguishes_wrong_port_from_slow_start() {
         has_private_ports: false,
         address: None,
         unenforced_limits: Vec::new(),
+        pod: None,
         exit: None,
         bindings: Bindings::default(),
         reload_error: None,

@@ -16,6 +16,7 @@ use crate::frame::{PageFrame, PageResult, render};
 struct NodesPage {
     frame: PageFrame,
     rows: Vec<NodeRow>,
+    is_kubernetes: bool,
 }
 
 struct NodeRow {
@@ -55,5 +56,5 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     };
     let mut rows: Vec<_> = nodes.into_iter().map(row).collect();
     rows.sort_by_key(|row| row.badge.rank());
-    render(&NodesPage { frame, rows })
+    render(&NodesPage { frame, rows, is_kubernetes: view.is_kubernetes() })
 }

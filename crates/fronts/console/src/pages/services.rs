@@ -70,6 +70,7 @@ struct InstanceRow {
     badge: StatusLabel,
     reason: String,
     node: String,
+    pod: Option<String>,
     pid: String,
     ports: Vec<AddressLink>,
     age: String,
@@ -296,6 +297,7 @@ impl InstanceRow {
             badge: StatusLabel::new(label),
             reason: reason.or(unenforced).or(previous).unwrap_or_default(),
             node: instance.node.clone().unwrap_or_default(),
+            pod: report.status.as_ref().and_then(|status| status.pod.clone()),
             pid: running
                 .and_then(|status| status.pid)
                 .map(|pid| pid.to_string())

@@ -58,8 +58,10 @@ impl ClusterView {
         let updated_at = SystemTime::now();
         let NodeResponses { by_node, missing } = self.get_all("/v1/local/counters").await;
         let services = ledger.update(by_node, &missing);
-        let samples = ledger.latest.values().flat_map(|node| node.instances.iter().cloned());
-        let instances = samples.map(InstanceSample::into_usage).collect();
+        let instances = match &self.pods {
+            Some(pods) => pods.instance_usage().await,
+            None => ledger.instance_usage(),
+        };
         ClusterCounters { traffic: TrafficTotals { services, updated_at }, instances, missing }
     }
 
@@ -82,6 +84,11 @@ impl ClusterView {
 }
 
 impl CounterLedger {
+    fn instance_usage(&self) -> Vec<InstanceUsage> {
+        let samples = self.latest.values().flat_map(|node| node.instances.iter().cloned());
+        samples.map(InstanceSample::into_usage).collect()
+    }
+
     /// Returns the new sums.
     fn update(
         &mut self,

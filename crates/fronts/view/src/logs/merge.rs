@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 use synod_logs::{LogEvent, LogLine, LogSender, TailBuffer};
 
 /// Reads each feed until it has caught up or failed. The lines of one feed keep their order.
-pub(super) async fn send_existing(
+pub(crate) async fn send_existing(
     feeds: &mut [BoxStream<'static, LogEvent>],
     tail: Option<usize>,
     sender: &LogSender,
@@ -50,7 +50,7 @@ async fn next_existing(
     }
 }
 
-pub(super) async fn send(sender: &LogSender, event: LogEvent) -> io::Result<()> {
+pub(crate) async fn send(sender: &LogSender, event: LogEvent) -> io::Result<()> {
     sender.send(Ok(event)).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
 }
 

@@ -30,22 +30,25 @@ use synod_serve::FrontListener;
 use synod_sys::clock::now_ms;
 use synod_task::TaskKind;
 use synod_telemetry::Telemetry;
-use synod_view::ClusterView;
+use synod_view::{ClusterView, PodView};
 
 use super::admin_listeners::admin_servers;
+use super::kubernetes::KubeServer;
 use super::node::NodeComponents;
 use super::{DaemonComponents, RoleComponents, StartContext};
 use crate::gateway_credentials::{CredentialSource, CredentialSync};
 use crate::store_handle::StoreHandle;
 use crate::values::StoredValues;
 use crate::{
-    alerts, console, events, measurements, otlp_backend, slow_writes, telemetry_sink, timeline,
+    alerts, console, events, measurements, otlp_backend, pod_ports, slow_writes, telemetry_sink,
+    timeline,
 };
 
 pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents> {
     let StartContext { data_dir, options, store_handle, .. } = *context;
     let StartContext { metrics, tasks, front_tasks, .. } = context;
     let StoreHandle { store, node, .. } = store_handle;
+    let kube = KubeServer::open(context).await?;
     let (exposure, acme) = context.gateway_settings()?;
     let alert_settings = options.alerts.apply(data_dir)?;
     // Open telemetry first, because the data plane sends spans as soon as it connects.
@@ -78,16 +81,13 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     let view = data_plane.view();
 
     pending_down::apply(data_dir, &Jobs::new(Arc::clone(store))).await?;
-    let deployer = Deployer::new(keyspace, secrets);
+    let deployer = Deployer::new(keyspace, secrets.clone());
     let values = StoredValues(deployer.clone());
-    let app_server = local.start_agent(context, Arc::new(values.clone())).await?;
-    // The directory lock guarantees that only one process uses this holder name, so a daemon
-    // that restarts after a crash need not wait for the previous epoch to expire.
-    let control =
-        ControlLoop::new(Arc::clone(store), ControlLoopOptions::new(node.as_str(), now_ms));
-    let cancelled = tasks.child();
-    let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
-    tasks.spawn(TaskKind::long_running("jobs-loop").graceful(), run);
+    let mut app_server = local.start_agent(context, Arc::new(values.clone())).await?;
+    match &kube {
+        Some(kube) => kube.start(context, &deployer),
+        None => start_control_loop(context),
+    }
 
     let relay = store_handle
         .peers
@@ -112,8 +112,13 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     let sampler =
         measurements::run(Arc::clone(view), usage_reader.clone(), sink.clone(), tasks.clone());
     tasks.spawn(TaskKind::long_running("measurements").graceful(), sampler);
-    let cluster_view =
-        store_handle.peers.as_ref().map(|peers| ClusterView::new(local.local_node(context, peers)));
+    let pods = kube.as_ref().map(|kube| {
+        PodView::new(kube.client.clone(), Jobs::new(Arc::clone(store)), front_tasks.clone())
+    });
+    let cluster_view = store_handle
+        .peers
+        .as_ref()
+        .map(|peers| ClusterView::new(local.local_node(context, peers), pods));
     let console_deps = synod_console::ConsoleDeps {
         cluster_view: cluster_view.clone(),
         deployer: deployer.clone(),
@@ -181,6 +186,7 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     }
     let version = env!("CARGO_PKG_VERSION");
     let api_deps = synod_http::AdminDependencies {
+        kube: kube.as_ref().map(|server| server.client.clone()),
         store: Arc::clone(store),
         cluster: ClusterApi::new(Arc::clone(&store_handle.cluster), version)
             .with_health_check(member_health_callback(store_handle)),
@@ -221,8 +227,23 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     }
     let otlp = synod_otlp::sink_router(sink);
     let front = api.app_api().front(app_server.tokens().clone(), otlp, synod_otlp::unauthenticated);
+    if options.kubernetes.is_some() {
+        let port =
+            pod_ports::listen_app_api(store_handle, &secrets, app_server.tokens(), tasks).await?;
+        app_server.serve_pods(front.clone(), port, metrics, front_tasks)?;
+    }
     let app_runtime = app_server.serve(front, metrics, front_tasks);
     Ok(context.finish(local, RoleComponents::Control { api, telemetry }, Some(app_runtime)))
+}
+
+fn start_control_loop(StartContext { store_handle, tasks, .. }: &StartContext<'_>) {
+    // The directory lock guarantees that only one process uses this holder name, so a daemon
+    // that restarts after a crash need not wait for the previous epoch to expire.
+    let options = ControlLoopOptions::new(store_handle.node.as_str(), now_ms);
+    let control = ControlLoop::new(Arc::clone(&store_handle.store), options);
+    let cancelled = tasks.child();
+    let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
+    tasks.spawn(TaskKind::long_running("jobs-loop").graceful(), run);
 }
 
 /// Returns a callback for a server, whose member alone can query the other members.

@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use synod_api::{NodeCheckParams, NodeChecks};
 use synod_http_client::{ByteStream, ClientBody};
+use synod_k8s::PodProblems;
 use synod_logs::{ClusterLogs, LogEvent, LogFuture, LogQuery, LogSender, LoggedServices};
 use tokio::time::timeout;
 
@@ -25,6 +26,16 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 impl AdminClient {
     pub fn check_nodes(&self, params: &NodeCheckParams) -> ResponseFuture<'_, NodeChecks> {
         self.fetch(with_query("/v1/view/checks", params))
+    }
+
+    /// Returns the namespace of a daemon that runs on Kubernetes.
+    pub async fn kube_namespace(&self) -> Result<Option<String>> {
+        Ok(self.show_health().await?.info.kubernetes.map(|installation| installation.namespace))
+    }
+
+    /// Only for Kubernetes. The inner error is that of its API server.
+    pub fn pod_problems(&self) -> ResponseFuture<'_, Result<PodProblems, String>> {
+        self.fetch("/v1/view/pods".into())
     }
 
     pub fn instance_variables(

@@ -39,6 +39,12 @@ pub(super) async fn collect(
     let rejected = health.rejected.into_iter().map(|item| (item.object, item.reason)).collect();
     let is_cluster = reader.covers_cluster();
     let mut facts = SystemFacts { rejected, is_cluster, ..SystemFacts::default() };
+    if health.info.kubernetes.is_some() {
+        match client.pod_problems().await? {
+            Ok(pods) => facts.pods = pods,
+            Err(error) => facts.kubernetes_error = Some(error),
+        }
+    }
     // Process ids, ports and paths have a meaning only on their own machine.
     let is_local = |report: &InstanceReport| {
         !is_cluster
@@ -52,7 +58,10 @@ pub(super) async fn collect(
         let services = applied(client, &app.app, &app.path).await.map(|app| app.services);
         let services = services.unwrap_or_default();
         for status in &app.services {
-            let lines = recent_lines(client, reader, &app.app, &status.name).await?;
+            let lines = match facts.kubernetes_error {
+                Some(_) => Vec::new(),
+                None => recent_lines(client, reader, &app.app, &status.name).await?,
+            };
             let mut service = service_facts(status, &addresses, &lines, &is_local)?;
             history.apply_to(&mut service, &lines)?;
             if let Some(applied) = services.get(&status.name) {

@@ -12,6 +12,9 @@ pub(super) async fn causes(client: &AdminClient) -> Result<Vec<Cause>> {
         client.list_nodes(),
         client.check_nodes(&NodeCheckParams { ports: false })
     )?;
+    if let Some(namespace) = client.kube_namespace().await? {
+        return Ok(list.nodes.iter().filter_map(|node| lost_pod(node, &namespace)).collect());
+    }
     let cause = |node: &NodeSummary| {
         let name = &node.record.name;
         lost_node(node).or_else(|| Some(unreachable_node(name, checks.missing.get(name)?)))
@@ -42,6 +45,14 @@ pub fn lost_node(node: &NodeSummary) -> Option<Cause> {
     }
     let problem = format!("node {name} is lost");
     Some(Cause { app: None, service: None, rule: "node-lost", problem, reasons, remedy })
+}
+
+/// Like [`lost_node`], on Kubernetes. Gateways do not count, because they return under new names.
+#[must_use]
+pub fn lost_pod(node: &NodeSummary, namespace: &str) -> Option<Cause> {
+    let name = &node.record.name;
+    let remedy = format!("`kubectl -n {namespace} describe pod {name}` shows its state");
+    lost_node(node).filter(|_| node.record.is_server()).map(|cause| Cause { remedy, ..cause })
 }
 
 fn unreachable_node(name: &str, message: &str) -> Cause {

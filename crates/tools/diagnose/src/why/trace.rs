@@ -76,7 +76,7 @@ pub(super) async fn add_output(
     facts: &SystemFacts,
 ) -> Result<()> {
     // Names from spans become paths, so accept only services that have a log.
-    let logged_services = reader.services()?;
+    let logged_services = reader.all_services().await?;
     let mut windows: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
     for span in trace.spans.iter().filter(|span| span.is_error) {
         let callees = facts.services.iter().filter(|service| {

@@ -1,0 +1,18 @@
+//! Renders apps as Kubernetes objects.
+
+mod check;
+mod export;
+mod installation;
+mod kind;
+pub mod names;
+mod problems;
+mod render;
+mod shape;
+
+pub use check::{Unsupported, check};
+pub use export::{ExportOptions, ExportedApp, export};
+pub use installation::{INSTALLATION_KEY, Installation};
+pub use kind::ObjectKind;
+pub use problems::{PodProblem, PodProblems, ProblemFinder};
+pub use render::{RenderError, SecretValue, ServiceValues, render_routes, render_service};
+pub use shape::{port_numbers, uses_gateway, workload_kind};
