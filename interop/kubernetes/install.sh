@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the programs of the Kubernetes suite: Kubernetes from conda-forge into DIRECTORY/kubernetes, and the
-# container runtime from Debian. Requires root and micromamba. They take 1 GB, so ../install.sh leaves them out.
+# container runtime from Debian. Requires root, Go and micromamba. They take 1 GB, so ../install.sh leaves them out.
 set -euo pipefail
 prefix=$(realpath --canonicalize-missing "$1/kubernetes")
 version=1.34.3
@@ -16,12 +16,14 @@ install_debian_packages() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --no-remove "${packages[@]}"
 }
 
-hash apt-get micromamba
+hash apt-get go micromamba
 install_debian_packages &
 if [ ! -e "$prefix/$version" ]; then
     rm -rf "$prefix"
     micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
-        kubernetes-{client,node,server}=$version coredns=1.8.4
+        kubernetes-{client,node,server}=$version coredns=1.8.4 docker-compose=5.5.1
     touch "$prefix/$version"
 fi
+# test_render.py reads the definitions of Gateway API from Go's cache.
+go mod download sigs.k8s.io/gateway-api@v1.3.0
 wait $!

@@ -23,7 +23,7 @@ CONFIG, PKI = "/etc/kubernetes", "/etc/kubernetes/pki"
 ADMIN = f"{CONFIG}/super-admin.conf"
 RUNTIME = "unix:///run/containerd/containerd.sock"
 PROGRAMS = ["/bin/busybox", "/usr/bin/python3", "/usr/lib/cni/bridge", "buildah", "conntrack", "containerd", "coredns",
-            "docker-registry", "ip", "iptables", "kube-apiserver", "kubeadm", "kubectl", "kubelet", "runc", "skopeo"]
+            "docker-registry", "go", "ip", "iptables", "kube-apiserver", "kubeadm", "kubectl", "kubelet", "runc", "skopeo"]
 # The kubelet requires these values. They apply to the whole machine, so the node sees substitute files.
 KERNEL_SETTINGS = {"vm/overcommit_memory": 1, "vm/panic_on_oom": 0, "kernel/panic": 10, "kernel/panic_on_oops": 1,
                    "kernel/keys/root_maxkeys": 1_000_000, "kernel/keys/root_maxbytes": 25_000_000}
@@ -179,7 +179,9 @@ def run_in_new_cluster(command: list[str]) -> int:
     with tempfile.TemporaryDirectory() as root:
         os.chmod(root, 0o755)
         sandbox = ["bash", str(HERE / "sandbox.sh"), root, sys.executable, __file__, "--inside", *command]
-        with subprocess.Popen(sandbox, env={**os.environ, "TEST_NODE_DIR": root, "KUBECONFIG": ADMIN}) as process:
+        # The sandbox has another home directory and no network. install.sh has downloaded and verified Go's modules.
+        go = {"GOMODCACHE": run("go", "env", "GOMODCACHE").strip(), "GOPROXY": "off", "GOSUMDB": "off"}
+        with subprocess.Popen(sandbox, env={**os.environ, **go, "TEST_NODE_DIR": root, "KUBECONFIG": ADMIN}) as process:
             for number in (signal.SIGINT, signal.SIGTERM):
                 signal.signal(number, lambda *_: process.terminate())
             return process.wait()
