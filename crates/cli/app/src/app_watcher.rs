@@ -23,7 +23,7 @@ use synod_spec::Kind;
 use synod_term::Terminal;
 
 use crate::needs::transitive_needs;
-use crate::view::{LiveDisplay, PendingServices};
+use crate::view::{LiveDisplay, PendingServices, gateway_addresses, remote_url_hint};
 use display_events::{DisplayEvent, DisplayEvents};
 
 /// The maximum number of pending services listed in a message.
@@ -84,14 +84,13 @@ impl AppWatcher {
     pub(crate) async fn open(client: &AdminClient, app: &str, terminal: Terminal) -> Result<Self> {
         let health = client.show_health().await?;
         let statuses = client.app(app).watch().await?;
+        let (port, listeners) = gateway_addresses(&health.info);
+        let mut display = LiveDisplay::new(terminal, port, listeners);
+        display.remote_url_hint = client.is_remote().then(|| remote_url_hint(&health.info));
         Ok(Self {
             app: app.to_owned(),
             client: client.clone(),
-            display: LiveDisplay::new(
-                terminal,
-                health.info.gateway_port,
-                health.info.gateway_listen,
-            ),
+            display,
             statuses,
             events: DisplayEvents::new()?,
             reported_failures: BTreeSet::new(),
@@ -134,7 +133,8 @@ impl AppWatcher {
     pub(crate) async fn reopen(&mut self) -> Result<()> {
         let health = self.client.show_health().await?;
         self.statuses = self.client.app(&self.app).watch().await?;
-        self.display.set_gateway(health.info.gateway_port, health.info.gateway_listen);
+        let (port, listeners) = gateway_addresses(&health.info);
+        self.display.set_gateway(port, listeners);
         if self.events.has_logs() {
             self.events.follow_logs(&self.client, &self.app, Timestamp::UNIX_EPOCH).await?;
         }
@@ -237,61 +237,61 @@ impl AppWatcher {
         let mut failing = BTreeSet::new();
         loop {
             tokio::select! {
-                            biased;
-                            () = interrupts.next() => return Ok(WaitOutcome::Interrupted),
-                            () = &mut notice_timer, if !pending_shown => {
-                                pending_shown = true;
-                                let pending = last_status.as_ref().map(|status| format_pending(status, |_| true));
-                                self.terminal.info(&format!("still starting:{}", pending.unwrap_or_default()));
-                            }
-                            status = self.statuses.next::<AppStatus>() => {
-                                let Some(status) = status? else { return Ok(self.report_gone()) };
-                                if status.state == AppState::Run && self.is_stale(&status) {
-                                    continue;
-                                }
-                                self.show(&status).await?;
-                                if status.state == AppState::Remove {
-                                    // Check this first, because a removed app would also count as settled.
-                                    return Ok(self.report_gone());
-                                }
-                                if is_up_to_date(&status) {
-                                    self.display.finish(&status);
-            if self.client.is_remote() { self.display.explain_remote_urls(&status); }
-                                    self.print_warnings(&status).await?;
-                                    return Ok(WaitOutcome::Settled);
-                                }
-                                if let Some(service) = find_failing(&status, |name| !is_retryable_task(&status, name))
-                                {
-                                    let message = format!("{}/{service} keeps failing", self.app);
-                                    return Err(self.unready_error(&status, &message, hint).await?.into());
-                                }
-                                if has_failed_reload(&status) {
-                                    let message = format!("{} failed to reload", self.app);
-                                    return Err(self.unready_error(&status, &message, hint).await?.into());
-                                }
-                                for task in retrying_tasks(&status) {
-                                    if failing.insert(task.to_owned()) {
-                                        self.display.info(&format!(
-                                            "{}/{task} has failed; retrying for up to {deadline}, in case it \
-                                             needs a database that is slow to start; Ctrl-C stops waiting, \
-                                             and `synod down` stops the app",
-                                            self.app
-                                        ));
-                                    }
-                                }
-                                last_status = Some(status);
-                            }
-                            waited = &mut timeout => {
-                                let message = format!("{} is not ready after {waited}", self.app);
-                                let message = match &last_status {
-                                    Some(status) => self.unready_error(status, &message, hint).await?.message,
-                                    None => message,
-                                };
-                                return Err(Failure::new(FailureKind::TimedOut, message).into());
-                            }
-                            // Polled last, so that continuous log output cannot starve the other branches.
-                            event = self.events.next() => self.handle_event(event?),
+                biased;
+                () = interrupts.next() => return Ok(WaitOutcome::Interrupted),
+                () = &mut notice_timer, if !pending_shown => {
+                    pending_shown = true;
+                    let pending = last_status.as_ref().map(|status| format_pending(status, |_| true));
+                    self.terminal.info(&format!("still starting:{}", pending.unwrap_or_default()));
+                }
+                status = self.statuses.next::<AppStatus>() => {
+                    let Some(status) = status? else { return Ok(self.report_gone()) };
+                    if status.state == AppState::Run && self.is_stale(&status) {
+                        continue;
+                    }
+                    self.show(&status).await?;
+                    if status.state == AppState::Remove {
+                        // Check this first, because a removed app would also count as settled.
+                        return Ok(self.report_gone());
+                    }
+                    if is_up_to_date(&status) {
+                        self.display.finish(&status);
+                        self.display.explain_remote_urls(&status);
+                        self.print_warnings(&status).await?;
+                        return Ok(WaitOutcome::Settled);
+                    }
+                    if let Some(service) = find_failing(&status, |name| !is_retryable_task(&status, name))
+                    {
+                        let message = format!("{}/{service} keeps failing", self.app);
+                        return Err(self.unready_error(&status, &message, hint).await?.into());
+                    }
+                    if has_failed_reload(&status) {
+                        let message = format!("{} failed to reload", self.app);
+                        return Err(self.unready_error(&status, &message, hint).await?.into());
+                    }
+                    for task in retrying_tasks(&status) {
+                        if failing.insert(task.to_owned()) {
+                            self.display.info(&format!(
+                                "{}/{task} has failed; retrying for up to {deadline}, in case it \
+                                 needs a database that is slow to start; Ctrl-C stops waiting, \
+                                 and `synod down` stops the app",
+                                self.app
+                            ));
                         }
+                    }
+                    last_status = Some(status);
+                }
+                waited = &mut timeout => {
+                    let message = format!("{} is not ready after {waited}", self.app);
+                    let message = match &last_status {
+                        Some(status) => self.unready_error(status, &message, hint).await?.message,
+                        None => message,
+                    };
+                    return Err(Failure::new(FailureKind::TimedOut, message).into());
+                }
+                // Polled last, so that continuous log output cannot starve the other branches.
+                event = self.events.next() => self.handle_event(event?),
+            }
         }
     }
 
@@ -344,7 +344,7 @@ impl AppWatcher {
                                     if !self.display.redraws() {
                                         self.display.finish(&status);
                                     }
-                                    if self.client.is_remote() { self.display.explain_remote_urls(&status); }
+                                    self.display.explain_remote_urls(&status);
             let effect = if self.is_cluster { "leaves it running" } else { "stops it" };
                                     self.display.info(&format!("{} is ready; Ctrl-C {effect}", self.app));
                                     self.print_warnings(&status).await?;

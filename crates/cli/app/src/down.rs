@@ -54,6 +54,8 @@ pub struct DownArgs {
     all: bool,
 
     /// Also delete the app's volumes, even if it is already down; `data` and bind mounts are kept
+    ///
+    /// On Kubernetes, this deletes all volume claims of the app, including those of `data`.
     #[arg(short, long)]
     volumes: bool,
 

@@ -38,6 +38,7 @@ pub(crate) fn resolver(session: &CliSession, policy: RefreshPolicy) -> ImageReso
         data_dir: &session.data_dir,
         build_policy: policy.build,
         always_pull: policy.always_pull,
+        keeps_archives: false,
         variable: |app, name| match std::env::var(name) {
             Ok(value) => Ok(Some(value)),
             Err(_) => caller_env::dotenv_value(app, name),

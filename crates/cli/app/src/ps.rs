@@ -20,9 +20,7 @@ use synod_spec::Kind;
 use synod_term::{Exit, OutputFormat};
 
 use crate::cause_json::{CauseJson, cause_to_json};
-use crate::view::{
-    PsView, REMOTE_URL_HINT, format_links, instance_table, instance_table_with_nodes,
-};
+use crate::view::{PsView, format_links, instance_table, instance_table_with_nodes};
 
 /// List instances and their states.
 ///
@@ -112,7 +110,7 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     }
     terminal.print(&lines.join("\n"))?;
     if data_dir.is_remote() && view.instances.iter().any(|row| row.url.is_some()) {
-        terminal.info(REMOTE_URL_HINT);
+        terminal.info(&view.remote_url_hint);
     }
     for rejected in &view.rejected {
         terminal.info(&rejected.warning());

@@ -304,9 +304,9 @@ async fn apply(
         builds::build_all(selected, &build_lock, data_dir, policy.build, terminal, interrupts)
             .await?;
     images::keep_unselected(data_dir, &mut request.apply.app, selected).await?;
-    let image_lock = images::resolver(session, policy)
-        .resolve(&mut request.apply.app, &build_lock, interrupts)
-        .await?;
+    let mut resolver = images::resolver(session, policy);
+    resolver.keeps_archives = cluster.as_ref().is_some_and(ClusterTarget::is_kubernetes);
+    let image_lock = resolver.resolve(&mut request.apply.app, &build_lock, interrupts).await?;
     let source_scan = sources::find(selected, data_dir);
     source_scan.warnings.iter().for_each(|warning| terminal.info(&format!("warning: {warning}")));
     published_ports::move_gateway(session, &request.apply.app).await?;

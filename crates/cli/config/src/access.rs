@@ -6,9 +6,10 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::to_string_pretty;
 use synod_api::{AccessTokenBody, AccessTokenInfo};
-use synod_cli_session::{CliSession, run_app_command};
+use synod_cli_session::{CliSession, contexts, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch;
+use synod_kube::KubeLocation;
 use synod_operation::{Failure, FailureKind};
 use synod_peers::NodeSettings;
 use synod_term::{Exit, OutputFormat, Table, Terminal, format_time_ms};
@@ -68,7 +69,7 @@ async fn execute(client: &AdminClient, terminal: &Terminal, args: &AccessArgs) -
         AccessCommand::Add { name, role, ttl } => {
             let ttl_ms = ttl.map(|ttl| ttl.as_millis().try_into().unwrap_or(u64::MAX));
             let body = AccessTokenBody { name: name.clone(), role: role.clone(), ttl_ms };
-            match client.add_access_token(&body).await? {
+            match add_token(client, &body).await? {
                 added if is_json => terminal.print(&to_string_pretty(&added)?)?,
                 added => {
                     terminal.print(&added.token.unwrap_or_default())?;
@@ -89,6 +90,18 @@ async fn execute(client: &AdminClient, terminal: &Terminal, args: &AccessArgs) -
         },
     }
     Ok(())
+}
+
+async fn add_token(client: &AdminClient, body: &AccessTokenBody) -> Result<AccessTokenInfo> {
+    let mut added = client.add_access_token(body).await?;
+    if let (Some(location), Some(text)) = (client.kube_location(), &mut added.token) {
+        // The recipient's kubeconfig may have another name for the cluster.
+        let location = KubeLocation { context: None, ..location.clone() };
+        let mut token = contexts::parse(text)?;
+        token.servers = vec![location.to_string()];
+        *text = token.to_string();
+    }
+    Ok(added)
 }
 
 fn format_table(tokens: Vec<AccessTokenInfo>, terminal: &Terminal) -> String {

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::json;
 use synod_api::LoginInfo;
 use synod_cli_session::{CliSession, block_on, contexts};
+use synod_kube::KubeLocation;
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, OutputFormat};
 
@@ -25,6 +26,8 @@ pub struct LoginArgs {
     name: String,
 
     /// A server's address, if those in the token are unreachable from here; repeatable
+    ///
+    /// On Kubernetes, `kubernetes:NAMESPACE/CONTEXT` selects a context of the kubeconfig.
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     server: Vec<String>,
 
@@ -52,6 +55,9 @@ pub fn run(session: &CliSession, args: &LoginArgs) -> Result<Exit> {
     let mut token = contexts::parse(&args.token.clone().map_or_else(|| read_token(session), Ok)?)?;
     if !args.server.is_empty() {
         token.servers.clone_from(&args.server);
+    }
+    if let Some(location) = KubeLocation::from_servers(&token.servers) {
+        token.servers = vec![location.pinned()?.to_string()];
     }
     if contexts::load(context).is_ok_and(|saved| saved.ca_digest != token.ca_digest) {
         let message = format!(

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use synod_task::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 
@@ -17,7 +16,16 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 /// Performs the TLS handshake with `host`. A TLS failure is an I/O error that wraps rustls' error.
 #[must_use]
 pub fn connect_tls(
-    stream: TcpStream,
+    stream: impl ByteStream + 'static,
+    host: &str,
+    config: Arc<ClientConfig>,
+) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+    handshake(Box::new(stream), host, config)
+}
+
+/// Not generic, so that the TLS stream is compiled only once.
+fn handshake(
+    stream: Box<dyn ByteStream>,
     host: &str,
     config: Arc<ClientConfig>,
 ) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {

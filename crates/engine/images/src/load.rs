@@ -1,5 +1,7 @@
 //! Loads images from OCI layouts, OCI archives and the archives of `docker save`.
 
+mod original;
+
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -80,11 +82,14 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
+    fn saved_images(&self) -> Result<Vec<SavedImage>> {
+        serde_json::from_slice(&self.read("manifest.json")?)
+            .map_err(|error| ImageError::Invalid(format!("invalid manifest.json: {error}")))
+    }
+
     fn load_saved(&self) -> Result<Vec<LoadedImage>> {
-        let saved: Vec<SavedImage> = serde_json::from_slice(&self.read("manifest.json")?)
-            .map_err(|error| ImageError::Invalid(format!("invalid manifest.json: {error}")))?;
         let mut images = Vec::new();
-        for image in saved {
+        for image in self.saved_images()? {
             let names = image.repo_tags.unwrap_or_default();
             if !self.is_selected(&names) {
                 continue;

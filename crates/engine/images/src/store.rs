@@ -2,14 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use rustix::fs::OFlags;
+use rustix::io::Errno;
 use synod_oci::{Digest, ImageConfig, ImageManifest};
 
 use crate::error::{ImageError, Result, at, optional};
+use crate::unpack::open_in_root;
 
+const TEXT_BYTES_MAX: u64 = 4 << 20;
 const DIRECTORIES: [&str; 8] =
     ["artifacts", "configs", "downloads", "layers", "manifests", "sizes", "tags", "tmp"];
 
@@ -60,6 +64,23 @@ impl ImageStore {
         let layers: Vec<_> = names.map(str::to_owned).collect();
         let size = layers.iter().map(|name| self.size(name)).sum();
         Ok(StoredImage { digest: digest.clone(), config, layers, size })
+    }
+
+    /// Reads a file from the topmost layer that has it. An absent or deleted file is empty.
+    pub fn read_text(&self, image: &StoredImage, path: &str) -> Result<String> {
+        let (path, mut bytes) = (Path::new(path), Vec::new());
+        for layer in &image.layers {
+            let root = File::open(self.path("layers", layer))?.into();
+            match open_in_root(&root, path, OFlags::NONBLOCK) {
+                Ok(file) => File::from(file).take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?,
+                Err(Errno::NOENT) => continue,
+                // A whiteout is a device that cannot be opened.
+                Err(Errno::NXIO | Errno::NOTDIR) => break,
+                Err(error) => return Err(at(path)(error.into()).into()),
+            };
+            break;
+        }
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// Returns all complete images.

@@ -88,6 +88,14 @@ pub struct AffectedServices {
     pub services: Vec<String>,
 }
 
+/// Volume claims on Kubernetes.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct VolumeList {
+    /// The names of each app's claims.
+    pub apps: BTreeMap<String, Vec<String>>,
+}
+
 /// An app as it was applied, in the format that `plan` and `apply` accept.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -31,7 +31,7 @@ mod watchers;
 pub use access::{AccessTokenBody, AccessTokenInfo, AccessTokenList, LoginInfo};
 pub use apps::{
     AffectedServices, AppliedManifest, ApplyBody, ApplyRequest, PendingWork, QuotaUsage,
-    RestartBody, ServiceUrls,
+    RestartBody, ServiceUrls, VolumeList,
 };
 pub use certificates::{CaCertificate, CertificateList, CertificateParams};
 pub use cluster::{

@@ -43,6 +43,8 @@ pub struct AdminDependencies {
     pub logs: LogReader,
     /// Set on a cluster's server.
     pub cluster_view: Option<ClusterView>,
+    /// Set on a server on Kubernetes.
+    pub kube: Option<synod_kube::KubeClient>,
     /// Spans, logs, metrics and events of this node.
     pub telemetry: Telemetry,
     /// Stores the caller environments that instances inherit.

@@ -17,7 +17,7 @@ use synod_spec::App;
 
 use crate::api::AdminApi;
 use crate::pending::change_notes;
-use crate::{app_body, existing_data};
+use crate::{app_body, existing_data, kubernetes};
 
 type AcceptedResponse = (StatusCode, Json<AffectedServices>);
 
@@ -53,6 +53,7 @@ pub(crate) async fn plan_deploy(
     jobs: &Jobs,
 ) -> Result<ApplyPlan, Problem> {
     check_support(api, &request.params.app).await?;
+    kubernetes::check(api, &request, jobs).await?;
     existing_data::keep_paths(api, &mut request.params).await?;
     let mut plan = api.deployer().plan(jobs, &request).await?;
     plan.notes.extend(notes(api, &request.params.app).await);
@@ -78,6 +79,7 @@ pub(crate) async fn deploy(
     mut request: DeployRequest,
     jobs: &Jobs,
 ) -> Result<ApplyPlan, Problem> {
+    kubernetes::check(api, &request, jobs).await?;
     let history = existing_data::keep_paths(api, &mut request.params).await?;
     let obsolete_bindings = existing_data::bind(api, &request.params.app, &history).await?;
     let apply = &request.params;

@@ -20,6 +20,7 @@ pub(crate) async fn keep_paths(
     params: &mut ApplyParams,
 ) -> Result<Vec<App>, Problem> {
     if !params.app.services.values().any(Service::has_local_data)
+        || api.deps().kube.is_some()
         || first_server(api).await?.is_none()
     {
         return Ok(Vec::new());

@@ -27,6 +27,7 @@ mod fleet;
 mod front;
 mod health;
 mod join;
+mod kubernetes;
 mod logs;
 mod metrics;
 #[cfg(test)]

@@ -5,8 +5,8 @@ use synod_rest::{AccessPolicy, guarded, routes};
 
 use crate::api::AdminApi;
 use crate::{
-    apps, certificates, config, explain, health, join, logs, metrics, pending, projections, quota,
-    releases, rollback, secrets, services, targets, traces, usage,
+    apps, certificates, config, explain, health, join, kubernetes, logs, metrics, pending,
+    projections, quota, releases, rollback, secrets, services, targets, traces, usage,
 };
 
 /// Returns all routes, for requests that `policy` allows.
@@ -50,6 +50,10 @@ routes! {
         show_app: get "/v1/apps/{app}" => apps::status;
         /// Take an app down
         delete_app: delete "/v1/apps/{app}" => apps::down, status(202);
+        /// List the apps' volume claims on Kubernetes
+        list_volumes: get "/v1/volumes" => kubernetes::list_volumes;
+        /// Delete the volume claims of an app that is down
+        delete_volumes: delete "/v1/apps/{app}/volumes" => kubernetes::delete_volumes, status(202);
         /// Stream an app's status on each change
         ///
         /// The stream ends when the app is gone.

@@ -7,6 +7,7 @@ pub mod roster;
 mod routes;
 mod selector;
 mod transport;
+mod tunnel;
 
 use std::error::Error as _;
 use std::path::{Path, PathBuf};

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, Result};
@@ -16,15 +17,19 @@ use hyper::body::Incoming;
 use synod_api::LoginInfo;
 use synod_crypto::{AccessToken, pinned_client_config};
 use synod_http_client::{ByteStream, ClientBody, connect_tls, read_body, send_once};
+use synod_kube::KubeLocation;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_sys::file::{Durability, replace};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_rustls::rustls::ClientConfig;
 
+use crate::tunnel::KubeTunnel;
 use crate::{AdminClient, CONNECT_TIMEOUT, KEEPALIVE_IDLE, tls_error};
 
 const LOGIN_INFO_BYTES_MAX: usize = 1 << 20;
+/// A forwarded connection passes the API server, the kubelet and the container runtime.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct RemoteCluster {
@@ -33,12 +38,15 @@ pub(crate) struct RemoteCluster {
     /// A cache of the servers' addresses, which may have changed since the token was created.
     servers_file: PathBuf,
     selected: Mutex<Option<String>>,
+    /// If set, the servers' addresses are the names of Pods.
+    pub(crate) tunnel: Option<KubeTunnel>,
 }
 
 impl RemoteCluster {
     pub(crate) fn new(token: AccessToken, servers_file: PathBuf) -> Result<Self> {
         let tls = pinned_client_config(token.ca_digest)?;
-        Ok(Self { token, tls, servers_file, selected: Mutex::default() })
+        let tunnel = KubeLocation::from_servers(&token.servers).map(KubeTunnel::new);
+        Ok(Self { token, tls, servers_file, selected: Mutex::default(), tunnel })
     }
 
     pub(crate) async fn send(&self, request: Request<ClientBody>) -> Result<Response<Incoming>> {
@@ -62,8 +70,10 @@ impl RemoteCluster {
     /// Returns the first server that responds and knows a leader, or else any that responds.
     async fn select(&self) -> Result<String> {
         let cached = fs::read_to_string(&self.servers_file).unwrap_or_default();
-        let mut addresses: BTreeSet<String> = cached.lines().map(str::to_owned).collect();
-        addresses.extend(self.token.servers.clone());
+        let addresses: BTreeSet<String> = match &self.tunnel {
+            Some(tunnel) => tunnel.servers().await?.into_iter().collect(),
+            None => cached.lines().map(str::to_owned).chain(self.token.servers.clone()).collect(),
+        };
         let mut probes: FuturesUnordered<_> = addresses
             .into_iter()
             .map(|address| async move { (self.probe(&address).await, address) })
@@ -104,19 +114,21 @@ impl RemoteCluster {
     }
 
     async fn connect(&self, address: &str) -> Result<Box<dyn ByteStream>, Failure> {
-        let open = async {
-            let socket = synod_dial::connect(address).await?;
-            socket.set_nodelay(true)?;
-            synod_sys::socket::keep_alive(&socket, KEEPALIVE_IDLE)?;
-            connect_tls(socket, "server.synod", Arc::clone(&self.tls)).await
-        };
-        let opened = timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(|late| Err(late.into()));
-        opened.map_err(|error: io::Error| {
+        let failure = |error: io::Error| {
             Failure::gone(match tls_error(&error) {
                 Some(reason) => format!("{address} is not a server of this cluster ({reason})"),
                 None => format!("cannot connect to {address} ({error})"),
             })
-        })
+        };
+        let open = async {
+            let stream = match &self.tunnel {
+                Some(tunnel) => tunnel.connect(address).await?,
+                None => dial(address).await.map_err(failure)?,
+            };
+            connect_tls(stream, "server.synod", Arc::clone(&self.tls)).await.map_err(failure)
+        };
+        let limit = if self.tunnel.is_some() { TUNNEL_TIMEOUT } else { CONNECT_TIMEOUT };
+        timeout(limit, open).await.map_err(|late| failure(late.into()))?
     }
 
     async fn send_on(
@@ -137,4 +149,11 @@ impl RemoteCluster {
             Failure::gone(message).into()
         })
     }
+}
+
+async fn dial(address: &str) -> io::Result<Box<dyn ByteStream>> {
+    let socket = synod_dial::connect(address).await?;
+    socket.set_nodelay(true)?;
+    synod_sys::socket::keep_alive(&socket, KEEPALIVE_IDLE)?;
+    Ok(Box::new(socket))
 }

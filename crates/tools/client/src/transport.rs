@@ -11,6 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use synod_crypto::AccessToken;
 use synod_http_client::{ClientBody, send_once};
+use synod_kube::KubeLocation;
 
 use crate::remote::RemoteCluster;
 use crate::{
@@ -78,6 +79,13 @@ impl AdminClient {
     #[must_use]
     pub fn is_remote(&self) -> bool {
         matches!(self.endpoint, AdminTransport::Remote(_))
+    }
+
+    /// Returns the installation, if requests go through Kubernetes' API server.
+    #[must_use]
+    pub fn kube_location(&self) -> Option<&KubeLocation> {
+        let AdminTransport::Remote(cluster) = &self.endpoint else { return None };
+        cluster.tunnel.as_ref().map(|tunnel| &tunnel.location)
     }
 
     /// Sends `request`, whose URI is a path, and returns the response head with any status. The

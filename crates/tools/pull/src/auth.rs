@@ -33,17 +33,22 @@ impl<'a> TokenChallenge<'a> {
         Some(Self { realm: find("realm")?, service: find("service"), scope: find("scope") })
     }
 
-    /// Returns the request for a token that can pull `repository`.
+    /// Returns the request for a token that can pull `repository`, and push to it if `is_push`.
     pub(crate) fn request(
         &self,
         registry: &Uri,
         repository: &str,
+        is_push: bool,
         credentials: Option<&Credentials>,
     ) -> Result<Request<Bytes>> {
         let realm = resolve_url(registry, self.realm)?;
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs(self.service.map(|service| ("service", service)));
-        form.append_pair("scope", self.scope.unwrap_or(&format!("repository:{repository}:pull")));
+        let pull = format!("repository:{repository}:pull");
+        match is_push {
+            true => form.append_pair("scope", &format!("{pull},push")),
+            false => form.append_pair("scope", self.scope.unwrap_or(&pull)),
+        };
         if let Some(Credentials::IdentityToken(token)) = credentials {
             form.extend_pairs([("grant_type", "refresh_token"), ("client_id", "synod")]);
             let body = form.append_pair("refresh_token", token).finish();

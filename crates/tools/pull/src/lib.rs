@@ -1,4 +1,4 @@
-//! Pulls images from OCI registries into the local image store.
+//! Pulls images from OCI registries into the local image store, and pushes them.
 
 mod auth;
 mod blocking;
@@ -6,6 +6,7 @@ mod credentials;
 mod progress;
 mod proxy;
 mod pull;
+mod push;
 mod repository;
 mod retry;
 mod settings;
@@ -13,3 +14,4 @@ mod transport;
 
 pub use blocking::run_blocking;
 pub use pull::{PullRequest, pull_all, pull_digest};
+pub use push::{PushRequest, push};

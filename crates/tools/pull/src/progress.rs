@@ -1,4 +1,4 @@
-//! One progress bar for all layers of a command's pulls.
+//! One progress bar for all layers of a command's pulls, or of a push.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,9 +21,9 @@ pub(crate) struct LayerProgress {
     size: u64,
     /// The bytes on disk, including those of earlier commands.
     pub(crate) offset: u64,
-    /// The bytes that this command has downloaded.
+    /// The bytes that this command has transferred.
     pub(crate) received: u64,
-    pub(crate) is_unpacked: bool,
+    pub(crate) is_complete: bool,
 }
 
 impl<'a> PullProgress<'a> {
@@ -63,12 +63,12 @@ impl<'a> PullProgress<'a> {
         let mib = |bytes: fn(&LayerProgress) -> u64| {
             layers.values().map(|it| bytes(it) as f64 / MIB).sum::<f64>()
         };
-        let done = mib(|layer| if layer.is_unpacked { layer.size } else { layer.offset });
+        let done = mib(|layer| if layer.is_complete { layer.size } else { layer.offset });
         let (total, rate) = (mib(|layer| layer.size), mib(|layer| layer.received) / seconds);
         let bar = "=".repeat(((done / total * BAR_WIDTH as f64) as usize).min(BAR_WIDTH));
-        let unpacked = layers.values().filter(|layer| layer.is_unpacked).count();
+        let complete = layers.values().filter(|layer| layer.is_complete).count();
         format!(
-            "[{bar:BAR_WIDTH$}] {done:.1}/{total:.1} MiB, {rate:.1} MiB/s, {unpacked}/{} layers, {seconds:.0}s",
+            "[{bar:BAR_WIDTH$}] {done:.1}/{total:.1} MiB, {rate:.1} MiB/s, {complete}/{} layers, {seconds:.0}s",
             layers.len()
         )
     }

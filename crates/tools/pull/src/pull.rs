@@ -157,7 +157,7 @@ impl<'a> ImagePuller<'a> {
         if result.as_ref().is_err_and(is_mismatch) {
             result = self.try_pull_layer(client, layer, diff_id).await;
         }
-        self.progress.update(layer, |progress| progress.is_unpacked = result.is_ok());
+        self.progress.update(layer, |progress| progress.is_complete = result.is_ok());
         result.with_context(|| format!("layer {}", layer.digest.short()))
     }
 

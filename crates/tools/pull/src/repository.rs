@@ -1,5 +1,7 @@
 //! Authenticated requests to one repository of a registry or mirror.
 
+mod upload;
+
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, RANGE, WWW_AUTHENTICATE};
@@ -33,6 +35,7 @@ pub(crate) async fn registry_url(registry: &str) -> Result<Uri> {
 pub(crate) struct RepositoryClient<'a> {
     url: Uri,
     name: String,
+    is_push: bool,
     progress: &'a PullProgress<'a>,
     credentials: OnceCell<Option<Credentials>>,
     /// Locked during a renewal, so that parallel downloads share one new token.
@@ -43,7 +46,19 @@ impl<'a> RepositoryClient<'a> {
     /// The path of `url`, if any, is a prefix of the repository's name.
     pub(crate) fn new(url: Uri, name: &str, progress: &'a PullProgress<'a>) -> Self {
         let name = format!("{}/{name}", url.path().trim_end_matches('/')).split_off(1);
-        Self { url, name, progress, credentials: OnceCell::new(), authorization: Mutex::default() }
+        Self {
+            url,
+            name,
+            is_push: false,
+            progress,
+            credentials: OnceCell::new(),
+            authorization: Mutex::default(),
+        }
+    }
+
+    /// Requests tokens that also allow pushing.
+    pub(crate) fn for_push(self) -> Self {
+        Self { is_push: true, ..self }
     }
 
     /// Uses `login`, if given, in place of the saved credentials.
@@ -87,30 +102,39 @@ impl<'a> RepositoryClient<'a> {
         id: &str,
         offset: u64,
     ) -> Result<Response<Incoming>> {
-        let url =
-            transport::resolve_url(&self.url, &format!("/v2/{}/{collection}/{id}", self.name))?;
+        let mut request = Request::get(self.item_url(collection, id)?);
+        if collection == "manifests" {
+            request =
+                request.header(ACCEPT, [INDEX, MANIFEST, DOCKER_INDEX, DOCKER_MANIFEST].join(", "));
+        }
+        if offset > 0 {
+            request = request.header(RANGE, format!("bytes={offset}-"));
+        }
+        let (response, sender) = self.send(request.body(Bytes::new())?).await?;
+        self.check_status(response, &sender).await
+    }
+
+    fn item_url(&self, collection: &str, id: &str) -> Result<Uri> {
+        transport::resolve_url(&self.url, &format!("/v2/{}/{collection}/{id}", self.name))
+    }
+
+    /// Authenticates if the registry asks for it. Returns the last response and its URL.
+    async fn send(&self, request: Request<Bytes>) -> Result<(Response<Incoming>, Uri)> {
         let send = async |authorization: Option<&str>| {
-            let mut request = Request::get(&url);
-            if collection == "manifests" {
-                request = request
-                    .header(ACCEPT, [INDEX, MANIFEST, DOCKER_INDEX, DOCKER_MANIFEST].join(", "));
-            }
-            if offset > 0 {
-                request = request.header(RANGE, format!("bytes={offset}-"));
-            }
+            let mut request = request.clone();
             if let Some(value) = authorization {
-                request = request.header(AUTHORIZATION, value);
+                request.headers_mut().insert(AUTHORIZATION, value.parse()?);
             }
-            send_with_retries(&request.body(Bytes::new())?, self.progress).await
+            send_with_retries(&request, self.progress).await
         };
         let used = self.authorization.lock().await.clone();
-        let (mut response, mut sender) = send(used.as_deref()).await?;
+        let (response, sender) = send(used.as_deref()).await?;
         // A challenge from a redirect's target must not obtain the registry's credentials.
-        if response.status() == StatusCode::UNAUTHORIZED && is_same_origin(&url, &sender) {
+        if response.status() == StatusCode::UNAUTHORIZED && is_same_origin(request.uri(), &sender) {
             let renewed = self.renew_authorization(used, &response).await?;
-            (response, sender) = send(renewed.as_deref()).await?;
+            return send(renewed.as_deref()).await;
         }
-        self.check_status(response, &sender).await
+        Ok((response, sender))
     }
 
     async fn renew_authorization(
@@ -126,7 +150,8 @@ impl<'a> RepositoryClient<'a> {
         let challenge = headers.find_map(|value| TokenChallenge::parse(value.to_str().ok()?));
         *current = match (challenge, self.credentials().await) {
             (Some(challenge), credentials) => {
-                let request = challenge.request(&self.url, &self.name, credentials)?;
+                let request =
+                    challenge.request(&self.url, &self.name, self.is_push, credentials)?;
                 let (response, sender) = send_with_retries(&request, self.progress).await?;
                 let response = self.check_status(response, &sender).await?;
                 Some(bearer_authorization(&read_document(response).await?)?)
@@ -141,7 +166,8 @@ impl<'a> RepositoryClient<'a> {
     async fn credentials(&self) -> Option<&Credentials> {
         let find = async || {
             Credentials::find(authority(&self.url)).await.unwrap_or_else(|error| {
-                self.progress.message(&format!("warning: pulling without credentials: {error:#}"));
+                let action = if self.is_push { "pushing" } else { "pulling" };
+                self.progress.message(&format!("warning: {action} without credentials: {error:#}"));
                 None
             })
         };

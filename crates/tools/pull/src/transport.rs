@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, HOST, LOCATION, PROXY_AUTHORIZATION, USER_AGENT};
-use http::{HeaderName, Method, Request, Response, Uri};
+use http::{HeaderName, Request, Response, Uri};
 use hyper::body::Incoming;
 use synod_http_client::{
     ByteStream, ClientBody, connect_tls, read_body, send_once, system_ca_bundle, system_tls_config,
@@ -32,7 +32,7 @@ pub(crate) async fn follow_redirects(
     let mut request = request.clone();
     for _ in 0..=REDIRECTS_MAX {
         let (response, url) = (send(request.clone()).await?, request.uri().clone());
-        let is_redirect = response.status().is_redirection() && request.method() == Method::GET;
+        let is_redirect = response.status().is_redirection() && request.method().is_safe();
         let Some(location) = header(&response, &LOCATION).filter(|_| is_redirect) else {
             return Ok((response, url));
         };
@@ -80,7 +80,16 @@ pub(crate) async fn read_document(response: Response<Incoming>) -> Result<Bytes>
 }
 
 /// Sends `request` over a new connection.
-pub(crate) async fn send(mut request: Request<Bytes>) -> Result<Response<Incoming>> {
+pub(crate) async fn send(request: Request<Bytes>) -> Result<Response<Incoming>> {
+    let server = authority(request.uri()).to_owned();
+    let exchange = send_without_timeout(request.map(ClientBody::Full));
+    let response = timeout(STALL_TIMEOUT, exchange).await.ok();
+    response.with_context(|| format!("{server} did not respond within {STALL_TIMEOUT:?}"))?
+}
+
+pub(crate) async fn send_without_timeout(
+    mut request: Request<ClientBody>,
+) -> Result<Response<Incoming>> {
     let url = request.uri().clone();
     let (server, proxy) = (authority(&url), HttpProxy::for_url(&url)?);
     let headers = request.headers_mut();
@@ -93,14 +102,9 @@ pub(crate) async fn send(mut request: Request<Bytes>) -> Result<Response<Incomin
             *request.uri_mut() = url.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
     }
-    let exchange = async {
-        let stream =
-            connect(&url, proxy).await.with_context(|| format!("cannot connect to {server}"))?;
-        let response = send_once(stream, request.map(ClientBody::Full)).await;
-        response.with_context(|| format!("the request to {server} failed"))
-    };
-    let response = timeout(STALL_TIMEOUT, exchange).await.ok();
-    response.with_context(|| format!("{server} did not respond within {STALL_TIMEOUT:?}"))?
+    let stream =
+        connect(&url, proxy).await.with_context(|| format!("cannot connect to {server}"))?;
+    send_once(stream, request).await.with_context(|| format!("the request to {server} failed"))
 }
 
 async fn connect(url: &Uri, proxy: Option<HttpProxy>) -> Result<Box<dyn ByteStream>> {

@@ -2,6 +2,7 @@
 
 mod architecture;
 mod paths;
+mod registry;
 mod upload;
 mod variables;
 
@@ -9,6 +10,7 @@ use std::fs;
 
 use anyhow::Result;
 use synod_api::ApplyRequest;
+use synod_build::builds::images::push_sources;
 use synod_cli_session::CliSession;
 use synod_client::AdminClient;
 use synod_daemon::launch;
@@ -17,12 +19,15 @@ use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_spec::{App, MountSource, Service};
 
 use architecture::NodeArchitectures;
+use registry::AppRepository;
 
 /// The cluster to which an app is deployed.
 pub(super) struct ClusterTarget<'a> {
     session: &'a CliSession,
     client: AdminClient,
     architectures: NodeArchitectures,
+    /// Set on Kubernetes, whose nodes pull images from registries.
+    repository: Option<AppRepository>,
 }
 
 impl<'a> ClusterTarget<'a> {
@@ -36,14 +41,29 @@ impl<'a> ClusterTarget<'a> {
             return Ok(None);
         }
         let app = &mut request.apply.app;
-        if session.data_dir.is_remote() {
+        if session.data_dir.client().kube_location().is_some() {
+            refuse(synod_k8s::check(app).iter().map(ToString::to_string))?;
+        } else if session.data_dir.is_remote() {
             refuse(app.services.values().filter_map(pinning_reason))?;
         }
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let nodes = session.with_retry(async || client.list_nodes().await).await?;
-        let architectures = NodeArchitectures::new(nodes.nodes);
+        let health = session.with_retry(async || client.show_health().await).await?;
+        let mut architectures = NodeArchitectures::new(nodes.nodes);
         portable_mut(app).for_each(|service| architectures.choose_platform(service));
-        Ok(Some(Self { session, client, architectures }))
+        let mut repository = None;
+        if let Some(installation) = &health.info.kubernetes {
+            // Synod knows only the nodes of its own Pods, so it rules out no platform.
+            architectures = NodeArchitectures::new(Vec::new());
+            let sources = push_sources(app, &session.data_dir);
+            let created = AppRepository::new(installation, &app.name, sources);
+            repository = Some(created.map_err(|problem| refusal(&problem))?);
+        }
+        Ok(Some(Self { session, client, architectures, repository }))
+    }
+
+    pub(super) fn is_kubernetes(&self) -> bool {
+        self.repository.is_some()
     }
 
     /// Makes the portable services of a resolved request independent of this machine.
@@ -52,6 +72,10 @@ impl<'a> ClusterTarget<'a> {
         let (app, store) = (&mut request.apply.app, ImageStore::new(data_dir.images()));
         let checked = portable_mut(app).map(|it| self.architectures.constrain(it, &store));
         refuse(checked.filter_map(Result::err))?;
+        if let Some(repository) = &self.repository {
+            repository.rename_images(app);
+            refuse(portable_mut(app).filter_map(|it| registry::resolve_user(it, &store).err()))?;
+        }
         // The parser resolves paths against the canonical location of the manifest.
         let manifest = fs::canonicalize(&app.path)?;
         let text = synod_manifest::decode_text(&fs::read(&manifest)?).unwrap_or_default();
@@ -70,7 +94,8 @@ impl<'a> ClusterTarget<'a> {
         Ok(())
     }
 
-    /// Relocates the request, and stores its images and artifacts on a majority of the servers.
+    /// Relocates the request, and stores its images and artifacts on a majority of the servers, or
+    /// in the registry.
     pub(super) async fn prepare(
         &self,
         request: &mut ApplyRequest,
@@ -80,8 +105,11 @@ impl<'a> ClusterTarget<'a> {
         let local = request.apply.app.clone();
         self.relocate(request)?;
         let Some(store) = store else { return Ok(()) };
-        let upload =
-            async || upload::run(&self.client, store, &local, &self.session.terminal).await;
+        let terminal = &self.session.terminal;
+        let upload = async || match &self.repository {
+            Some(repository) => repository.push(&local, store, terminal).await,
+            None => upload::run(&self.client, store, &local, terminal).await,
+        };
         tokio::select! {
             biased;
             () = interrupts.next() => {
@@ -118,8 +146,11 @@ fn refuse(problems: impl IntoIterator<Item = String>) -> Result<()> {
     if problems.is_empty() {
         return Ok(());
     }
-    let problems = problems.join("\n  ");
+    Err(refusal(&problems.join("\n  ")).into())
+}
+
+fn refusal(problems: &str) -> Failure {
     let message =
         format!("the cluster cannot run this app; nothing was changed [SYN-0001]\n  {problems}");
-    Err(Failure::new(FailureKind::Usage, message).into())
+    Failure::new(FailureKind::Usage, message)
 }

@@ -158,11 +158,6 @@ fn state_tone(state: &str) -> Tone {
     }
 }
 
-/// Follows the URLs of a cluster that is reached with `--context`.
-pub(crate) const REMOTE_URL_HINT: &str = "URLs with `localhost` or 127.0.0.1 work only on the \
-     server. To publish a service, give it a [route.NAME] with a public `host`, and run \
-     `SYNOD_GATEWAY_LISTEN=http://0.0.0.0:8000 synod daemon restart` on a gateway node";
-
 /// Formats the app's route URLs, one per line.
 pub(crate) fn format_links(app: &AppRow, terminal: &Terminal) -> Vec<String> {
     let width = app.urls.keys().map(String::len).max().unwrap_or(0);

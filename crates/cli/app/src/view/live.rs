@@ -7,7 +7,7 @@ use synod_jobs::{AppState, AppStatus};
 use synod_term::{Canvas, Terminal, WindowSize};
 
 use super::layout::fit_to_window;
-use super::{AppRow, InstanceRow, REMOTE_URL_HINT, format_links, live_table};
+use super::{AppRow, InstanceRow, format_links, live_table};
 
 /// If more instances than this enter the same state at once, only their count is printed.
 const LINES_MAX: usize = 20;
@@ -16,6 +16,8 @@ pub(crate) struct LiveDisplay {
     terminal: Terminal,
     gateway_port: u16,
     public_listeners: Vec<String>,
+    /// Set for a cluster that is reached with `--context`.
+    pub(crate) remote_url_hint: Option<String>,
     /// Whether the table is redrawn in place.
     redraws: bool,
     canvas: Canvas,
@@ -37,6 +39,7 @@ impl LiveDisplay {
             terminal,
             gateway_port,
             public_listeners,
+            remote_url_hint: None,
             redraws,
             canvas,
             last_status: None,
@@ -95,8 +98,9 @@ impl LiveDisplay {
 
     /// Says where the app's URLs work, if it has any.
     pub(crate) fn explain_remote_urls(&mut self, status: &AppStatus) {
+        let Some(hint) = self.remote_url_hint.clone() else { return };
         if !status.routes.is_empty() || self.rows(status).iter().any(|row| row.url.is_some()) {
-            self.info(REMOTE_URL_HINT);
+            self.info(&hint);
         }
     }
 

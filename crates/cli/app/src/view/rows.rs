@@ -14,6 +14,8 @@ use synod_placement::{Bindings, Desired, JobSummary, ServiceState};
 use synod_routing::route_url;
 use synod_spec::Kind;
 
+use super::{gateway_addresses, remote_url_hint};
+
 /// The running apps, services and instances.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct PsView {
@@ -28,6 +30,8 @@ pub(crate) struct PsView {
     /// Lines about images, published ports, limits, configurations and secrets, by app and service.
     #[serde(skip)]
     pub(crate) service_lines: BTreeMap<(String, String), Vec<String>>,
+    #[serde(skip)]
+    pub(crate) remote_url_hint: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -114,8 +118,9 @@ impl PsView {
     }
 
     pub(crate) fn new(health: DaemonHealth, apps: &[AppStatus]) -> Self {
-        let (gateway_port, listeners) = (health.info.gateway_port, &health.info.gateway_listen);
+        let (gateway_port, listeners) = gateway_addresses(&health.info);
         Self {
+            remote_url_hint: remote_url_hint(&health.info),
             services: apps
                 .iter()
                 .flat_map(|app| app.services.iter().map(|service| service.summary.clone()))
@@ -130,7 +135,7 @@ impl PsView {
                 .collect(),
             rejected: health.rejected,
             gateway_port: Some(gateway_port),
-            apps: apps.iter().map(|app| AppRow::new(app, gateway_port, listeners)).collect(),
+            apps: apps.iter().map(|app| AppRow::new(app, gateway_port, &listeners)).collect(),
             instances: apps
                 .iter()
                 .flat_map(|app| InstanceRow::from_app(app, gateway_port))

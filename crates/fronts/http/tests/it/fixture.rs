@@ -76,6 +76,7 @@ impl ApiFixture {
         let control = ControlKeyspace::new(shared_store.clone());
         let secrets = SecretStore::new(control.clone(), dir.path());
         let deps = AdminDependencies {
+            kube: None,
             cluster_view: None,
             certificates: Certificates::new(control.clone(), secrets.clone(), Default::default()),
             deployer: Deployer::new(control, secrets),
@@ -102,6 +103,7 @@ impl ApiFixture {
                 gateway_listen: Vec::new(),
                 api_port: None,
                 started_ms: 1,
+                kubernetes: None,
             },
             gateway: None,
             rejected_objects: Arc::new(|| {

@@ -32,5 +32,9 @@ fn moves_running_daemon(state: &MirroredApp, job: &Job) -> bool {
         && job.state == JobState::Run
         && job.environment.is_none()
         && state.jobs.get(name).is_some_and(|old| old.value.spec.place != *place)
-        && state.instances_of(name).iter().any(|it| it.instance.desired == Desired::Run)
+        && state.instances_of(name).iter().any(|it| {
+            // A Pod's node is not among Synod's nodes.
+            it.instance.desired == Desired::Run
+                && it.status.as_ref().is_none_or(|status| status.pod.is_none())
+        })
 }

@@ -6,7 +6,8 @@ mod inherit;
 mod local_source;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use synod_datadir::DataDir;
@@ -25,6 +26,8 @@ pub struct ImageResolver<'a> {
     pub build_policy: BuildPolicy,
     /// Whether to pull tags that the store already has, and the base images of Dockerfiles.
     pub always_pull: bool,
+    /// Whether to keep the last archive of each Dockerfile, for [`push_sources`].
+    pub keeps_archives: bool,
     /// Looks up the variables in build arguments.
     pub variable: VariableLookup,
     pub reporter: &'a dyn Reporter,
@@ -135,6 +138,9 @@ impl ImageResolver<'_> {
         let is_usable = match source.kind {
             SourceKind::Artifact(_) => store.artifact(&digest).is_ok(),
             SourceKind::Dockerfile(_) if self.always_pull => false,
+            SourceKind::Dockerfile(_) if self.keeps_archives && !source.path("tar").exists() => {
+                false
+            }
             _ => store.image(&digest).is_ok(),
         };
         (is_usable && self.build_policy == BuildPolicy::IfChanged).then_some(digest)
@@ -168,6 +174,9 @@ impl ImageResolver<'_> {
         });
         let context = || format!("cannot {} of {}", source.action(), source.services[0]);
         let digest = interruptible(interrupts, add).await?.with_context(context)?;
+        if self.keeps_archives && archive.is_some() {
+            fs::rename(builder::archive_path(source), source.path("tar")).with_context(context)?;
+        }
         drop(archive);
         source.write_record(&inputs, Some(&digest))?;
         Ok(digest)
@@ -184,6 +193,21 @@ pub(super) fn scan(app: &App, data_dir: &DataDir, scan: &mut BuildScan) -> bool 
         scan.dirs.extend(source.files.dirs);
     }
     has_changed
+}
+
+/// Returns the archive or layout from which each unresolved local image will be loaded, by service.
+#[must_use]
+pub fn push_sources(app: &App, data_dir: &DataDir) -> BTreeMap<String, PathBuf> {
+    let mut paths = BTreeMap::new();
+    for source in LocalSource::all(app, data_dir) {
+        let path = match &source.kind {
+            SourceKind::Artifact(_) => continue,
+            SourceKind::Dockerfile(_) => source.path("tar"),
+            SourceKind::Saved { path, .. } => path.clone(),
+        };
+        paths.extend(source.services.into_iter().map(|service| (service, path.clone())));
+    }
+    paths
 }
 
 /// Returns the Dockerfile build of a service.

@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::Value;
 use synod_api::{
     AppliedManifest, ApplyRequest, ExplainRequest, PendingWork, QuotaUsage, RestartBody,
-    RouteExplanation, ServiceParams, ServiceUrls, UsageParams, UsageSnapshot,
+    RouteExplanation, ServiceParams, ServiceUrls, UsageParams, UsageSnapshot, VolumeList,
 };
 use synod_jobs::{AppOverview, AppStatus, ApplyPlan};
 
@@ -17,6 +17,10 @@ use crate::{AdminClient, JsonLineStream, percent_encode};
 impl AdminClient {
     pub fn list_apps(&self) -> ResponseFuture<'_, Vec<AppOverview>> {
         self.fetch("/v1/apps".into())
+    }
+
+    pub fn list_volumes(&self) -> ResponseFuture<'_, VolumeList> {
+        self.fetch("/v1/volumes".into())
     }
 
     pub fn plan_app(&self, request: &ApplyRequest) -> ResponseFuture<'_, ApplyPlan> {
@@ -62,6 +66,10 @@ impl AdminClient {
 impl<'a> AppClient<'a> {
     pub fn show(self) -> ResponseFuture<'a, AppStatus> {
         self.client.fetch(self.path(""))
+    }
+
+    pub fn delete_volumes(self) -> ResponseFuture<'a, VolumeList> {
+        self.client.without_body(Method::DELETE, self.path("/volumes"))
     }
 
     pub fn delete(self) -> ResponseFuture<'a, ()> {
