@@ -8,7 +8,6 @@ use synod_cli_app::config_sources;
 use synod_cli_session::CliSession;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_compose::{ExportOptions, export};
-use synod_operation::{Failure, FailureKind};
 use synod_term::Exit;
 
 use crate::output;
@@ -29,11 +28,7 @@ pub(crate) struct ComposeArgs {
 
 pub(crate) fn run(session: &CliSession, args: &ComposeArgs) -> Result<Exit> {
     let app = manifest_file::read(&args.manifest, session)?;
-    if app.services.values().all(|service| service.image().is_none()) {
-        let message =
-            format!("no service of {} has an image; add `image` or `build.dockerfile`", app.name);
-        return Err(Failure::new(FailureKind::Usage, message).into());
-    }
+    output::require_image(&app)?;
     let configs = config_sources::read(&app, &session.terminal)?;
     let mut root = fs::canonicalize(&app.path)?;
     root.pop();
