@@ -21,6 +21,9 @@ pub const LOOPBACK_LISTENER: &str = "gateway";
 /// The name of the table that all public HTTP and HTTPS listeners use.
 pub const PUBLIC_LISTENER: &str = "public";
 
+/// The name of the listener at which Kubernetes Pods reach all stable addresses.
+pub const INTERNAL_LISTENER: &str = "internal";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoutingConfig {
     revision: u64,
@@ -30,6 +33,7 @@ pub struct RoutingConfig {
     /// By the name of the listener.
     tcp_routes: BTreeMap<String, TcpRoute>,
     public_hosts: HostMap<PublicHost>,
+    internal_hosts: Option<BTreeMap<String, String>>,
 }
 
 impl RoutingConfig {
@@ -64,6 +68,7 @@ impl RoutingConfig {
             routes,
             tcp_routes: BTreeMap::new(),
             public_hosts,
+            internal_hosts: None,
         })
     }
 
@@ -71,6 +76,31 @@ impl RoutingConfig {
     #[must_use]
     pub fn with_tcp_routes(self, tcp_routes: BTreeMap<String, TcpRoute>) -> Self {
         Self { tcp_routes, ..self }
+    }
+
+    /// Enables the [`INTERNAL_LISTENER`]. `hosts` maps the first label of a request's host to the
+    /// listener whose routes apply.
+    #[must_use]
+    pub fn with_internal_hosts(mut self, hosts: BTreeMap<String, String>) -> Self {
+        let no_routes = ListenerConfig::Http(RouteTable::default());
+        self.listeners.insert(INTERNAL_LISTENER.to_owned(), no_routes);
+        Self { internal_hosts: Some(hosts), ..self }
+    }
+
+    #[must_use]
+    pub fn has_internal_hosts(&self) -> bool {
+        self.internal_hosts.is_some()
+    }
+
+    /// Returns the listener that routes a request for `host`, which has arrived at listener `name`.
+    #[must_use]
+    pub fn listener_for_host(&self, name: &str, host: &str) -> Option<&ListenerConfig> {
+        match &self.internal_hosts {
+            Some(hosts) if name == INTERNAL_LISTENER => {
+                self.listener(hosts.get(host.split('.').next()?)?)
+            }
+            _ => self.listener(name),
+        }
     }
 
     /// Returns the HTTP routes of all listeners, indexed by [`RouteIndex`].

@@ -23,6 +23,8 @@ impl UpstreamEndpoint {
 pub enum EndpointAddress {
     /// A port of the host or of one of its containers.
     Direct(SocketAddr),
+    /// A port of a Kubernetes Pod, which may be on any machine.
+    Pod(SocketAddr),
     Tunnel(Arc<TunnelAddress>),
 }
 

@@ -48,8 +48,8 @@ pub use bad_request::BadRequestError;
 pub use caller::is_local_caller;
 pub use cause::ErrorCause;
 pub use config::{
-    LOOPBACK_LISTENER, ListenerConfig, PUBLIC_LISTENER, RoutingConfig, RoutingConfigError,
-    TcpRoute, UpstreamCluster, UpstreamProtocol,
+    INTERNAL_LISTENER, LOOPBACK_LISTENER, ListenerConfig, PUBLIC_LISTENER, RoutingConfig,
+    RoutingConfigError, TcpRoute, UpstreamCluster, UpstreamProtocol,
 };
 pub use endpoint::{
     EndpointAddress, EndpointPriority, TunnelAddress, UpstreamEndpoint, pick_lowest,

@@ -19,7 +19,7 @@ pub(crate) struct ClusterBalancer {
     pub(crate) empty_since: Option<Instant>,
     /// The retry window while the cluster has no endpoint.
     pub(crate) retry: RetryWindow,
-    /// The number of endpoints with the first priority, or `None` if no endpoint needs a tunnel.
+    /// The number of endpoints with the first priority, or `None` if all are on this machine.
     pub(crate) preferred: Option<usize>,
 }
 
@@ -29,9 +29,9 @@ pub(crate) type EndpointRank = (PeerState, EndpointPriority);
 impl ClusterBalancer {
     pub(crate) fn count_preferred(cluster: &UpstreamCluster) -> Option<usize> {
         let endpoints = &cluster.endpoints;
-        let has_tunnel =
-            endpoints.iter().any(|it| matches!(it.address, EndpointAddress::Tunnel(_)));
-        has_tunnel.then(|| endpoints.partition_point(|it| it.priority == endpoints[0].priority))
+        let has_remote =
+            endpoints.iter().any(|it| !matches!(it.address, EndpointAddress::Direct(_)));
+        has_remote.then(|| endpoints.partition_point(|it| it.priority == endpoints[0].priority))
     }
 
     pub(crate) fn rank(&self, cluster: &UpstreamCluster, index: usize) -> EndpointRank {

@@ -9,11 +9,13 @@ use synod_routing::EndpointAddress;
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::node_tunnel::{PeerState, TunnelPeer, UpstreamStream};
+use crate::pod_connector::PodConnector;
 use crate::{ProxyOptions, descriptors};
 
 pub(crate) struct EndpointConnector {
     pub(crate) address: EndpointAddress,
     peer: Option<Arc<TunnelPeer>>,
+    pod: PodConnector,
     timeout: Duration,
 }
 
@@ -23,16 +25,23 @@ impl EndpointConnector {
             (EndpointAddress::Tunnel(to), Some(tunnels)) => tunnels.peer(&to.node_id),
             _ => None,
         };
-        Self { address, peer, timeout: options.connect_timeout }
+        Self { address, peer, pod: PodConnector::default(), timeout: options.connect_timeout }
     }
 
-    /// Returns the state of the endpoint's node, or `None` if it needs no tunnel.
+    /// Returns the state of the endpoint's node or Pod, or `None` if it is on this machine.
     pub(crate) fn peer_state(&self) -> Option<PeerState> {
-        self.peer.as_ref().map(|peer| peer.state())
+        match self.address {
+            EndpointAddress::Pod(_) if self.pod.is_suspect() => Some(PeerState::Suspect),
+            EndpointAddress::Pod(_) => Some(PeerState::Up),
+            _ => self.peer.as_ref().map(|peer| peer.state()),
+        }
     }
 
     pub(crate) fn may_reuse(&self, created_at: Instant) -> bool {
-        self.peer.as_ref().is_none_or(|peer| peer.may_reuse(created_at))
+        match self.address {
+            EndpointAddress::Pod(_) => self.pod.may_reuse(),
+            _ => self.peer.as_ref().is_none_or(|peer| peer.may_reuse(created_at)),
+        }
     }
 
     pub(crate) async fn connect(&self) -> io::Result<UpstreamStream> {
@@ -42,6 +51,9 @@ impl EndpointConnector {
             }
             // Boxed to keep the future small for other endpoints.
             (EndpointAddress::Tunnel(to), Some(peer)) => Box::pin(peer.connect(&to.target)).await,
+            (EndpointAddress::Pod(address), _) => {
+                Box::pin(self.pod.connect(*address, self.timeout)).await.map(UpstreamStream::Direct)
+            }
             (EndpointAddress::Tunnel(_), None) => Err(io::ErrorKind::HostUnreachable.into()),
         }
     }

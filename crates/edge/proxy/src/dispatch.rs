@@ -39,6 +39,9 @@ pub(crate) async fn dispatch(
     let route = match find_route(&snapshot, &downstream.listener, parts, host) {
         Ok(route) => route,
         Err(error) => {
+            if let Some(response) = public::internal_health(downstream, parts) {
+                return Ok(Destination::Gateway(Box::new(response)));
+            }
             let cause = routing_failure(error, state, downstream);
             let page = index_page::serve_as_fallback(cause, parts, host, state, downstream)?;
             return Ok(Destination::Gateway(Box::new(page)));

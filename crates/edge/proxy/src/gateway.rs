@@ -34,7 +34,7 @@ use synod_store::{Error as StoreError, KeyRange, Revision, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use self::compile::compile;
 use self::mirror::StoreMirror;
@@ -44,8 +44,8 @@ use self::revision_publisher::RevisionPublisher;
 pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
 use crate::{
-    GatewayCredentials, ListenerStats, NodeTunnels, Proxy, ProxyBindError, ProxyOptions,
-    RequestSpan, RouteStats, TUNNEL_LISTENER, TunnelStats, UPLINK_LISTENER,
+    GatewayCredentials, INTERNAL_LISTENER, ListenerStats, NodeTunnels, Proxy, ProxyBindError,
+    ProxyOptions, RequestSpan, RouteStats, TUNNEL_LISTENER, TunnelStats, UPLINK_LISTENER,
 };
 
 const SYNC_TASK: TaskKind = TaskKind::long_running("gateway");
@@ -81,6 +81,8 @@ pub enum GatewayStartError {
     Store(#[from] StoreError),
     #[error("the gateway cannot accept tunnels")]
     Tunnel(#[source] io::Error),
+    #[error("the gateway cannot accept calls between services")]
+    Internal(#[source] io::Error),
 }
 
 /// An object that the gateway could not apply.
@@ -154,6 +156,9 @@ impl Gateway {
             if let Some(socket) = inherited.remove(name).filter(|_| proxy.tunnels().is_some()) {
                 proxy.accept_on(name, socket).map_err(GatewayStartError::Tunnel)?;
             }
+        }
+        if let Some(socket) = inherited.remove(INTERNAL_LISTENER) {
+            proxy.accept_on(INTERNAL_LISTENER, socket).map_err(GatewayStartError::Internal)?;
         }
         let proxy = Arc::new(proxy);
         let routed = Arc::new(watch::Sender::new(Revision::ZERO));
@@ -277,7 +282,13 @@ impl Gateway {
 
     /// Stops syncing and accepting, and gives in-flight requests `deadline` to finish. The recorded
     /// addresses remain, so that a restart reuses them.
-    pub async fn shutdown(&self, deadline: Duration) {
+    pub async fn shutdown(&self, mut deadline: Duration) {
+        if self.proxy.address(INTERNAL_LISTENER).is_some() {
+            // Other Pods take the new connections. Closing a busy client's connection without
+            // notice could lose its next request.
+            deadline /= 2;
+            let _ = timeout(deadline, self.retire()).await;
+        }
         // `Tasks` logs the tasks that it aborts.
         let _ = self.sync_tasks.shutdown(deadline).await;
         self.proxy.shutdown(deadline).await;

@@ -46,6 +46,7 @@ mod node_tunnel;
 mod options;
 mod outbound;
 mod plane;
+mod pod_connector;
 mod policy_chain;
 mod pool;
 mod proxy;
@@ -94,6 +95,7 @@ pub use plane::{
 pub use proxy::{Proxy, ProxyBindError};
 pub use public_listener::{ListenerScheme, PublicListener, PublicListeners};
 pub use spans::RequestSpan;
+pub use synod_routing::INTERNAL_LISTENER;
 pub use synod_routing::{TrustedProxies, TrustedProxiesError};
 pub use traffic::{LATENCY_BOUNDS_US, NO_RESPONSE, RouteStats, TrafficTotals, is_failure};
 pub use withdrawal::Withdrawal;

@@ -213,7 +213,7 @@ impl fmt::Display for CheckoutError {
 impl EndpointPool {
     pub(crate) fn direct_address(&self) -> Option<SocketAddr> {
         match self.connector.address {
-            EndpointAddress::Direct(address) => Some(address),
+            EndpointAddress::Direct(address) | EndpointAddress::Pod(address) => Some(address),
             EndpointAddress::Tunnel(_) => None,
         }
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(crate) use intercept::intercept;
+pub(crate) use intercept::{intercept, internal_health};
 use tokio::net::TcpStream;
 
 use crate::client_stream::{ClientStream, ClientTransport};

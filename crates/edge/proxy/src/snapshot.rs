@@ -152,7 +152,7 @@ impl ConfigSnapshot {
         listener: &str,
         request: &RouteRequest<'_>,
     ) -> Result<&HttpRoute, RouteError> {
-        match self.config.listener(listener) {
+        match self.config.listener_for_host(listener, request.host) {
             Some(ListenerConfig::Http(table)) => table.resolve(request),
             _ => Err(RouteError::NoRoute { host: request.host.into(), path: request.path.into() }),
         }

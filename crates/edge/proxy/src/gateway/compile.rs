@@ -1,6 +1,7 @@
 //! Compiles the store's objects into a routing configuration.
 
 mod gateway_role;
+mod internal_hosts;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,6 +129,10 @@ impl<'a> ConfigCompiler<'a> {
     }
 
     fn publish(&mut self, app: &App, port: &Port, cluster: ClusterIndex) {
+        // On Kubernetes, only a Service can publish a port.
+        if self.mirror.is_kubernetes {
+            return;
+        }
         for &address in &port.publish {
             let name = published_name(&app.name, address);
             let service = self.clusters[cluster.0].service.clone();
@@ -142,6 +147,7 @@ impl<'a> ConfigCompiler<'a> {
     }
 
     fn finish(mut self) -> CompiledConfig {
+        let internal_hosts = self.mirror.is_kubernetes.then(|| self.internal_hosts());
         let public = self
             .routes
             .iter()
@@ -154,9 +160,12 @@ impl<'a> ConfigCompiler<'a> {
             ListenerConfig::Http(RouteTable::new(self.routes)),
         );
         let revision = self.mirror.revision().get();
-        let config = RoutingConfig::new(revision, self.listeners, self.clusters)
+        let mut config = RoutingConfig::new(revision, self.listeners, self.clusters)
             .expect("targets come from the clusters compiled with them")
             .with_tcp_routes(self.tcp_routes);
+        if let Some(hosts) = internal_hosts {
+            config = config.with_internal_hosts(hosts);
+        }
         CompiledConfig {
             config,
             addresses: self.addresses,

@@ -25,6 +25,7 @@ pub(super) struct StoreMirror {
     /// The name of the gateway's own node.
     node: String,
     revision: Revision,
+    pub(super) is_kubernetes: bool,
     nodes: BTreeMap<String, Node>,
     node_records: BTreeMap<String, NodeRecord>,
     pub(super) upstreams: UpstreamCache,
@@ -46,6 +47,7 @@ impl StoreMirror {
         Self {
             node: node.to_owned(),
             revision: Revision::ZERO,
+            is_kubernetes: false,
             nodes: BTreeMap::new(),
             node_records: BTreeMap::new(),
             upstreams: UpstreamCache::default(),
@@ -81,6 +83,7 @@ impl StoreMirror {
         let Self {
             node: _,
             revision: _,
+            is_kubernetes,
             nodes,
             node_records,
             upstreams,
@@ -93,6 +96,7 @@ impl StoreMirror {
             unreadable,
             unreadable_routes,
         } = self;
+        *is_kubernetes = false;
         nodes.clear();
         node_records.clear();
         upstreams.clear();
@@ -206,6 +210,10 @@ impl StoreMirror {
             let value = is_put.then(|| NodeRecord::decode(&name, &kv.value));
             self.upstreams.clear();
             set(&mut self.node_records, name, value)
+        } else if store_key == synod_k8s::INSTALLATION_KEY {
+            self.upstreams.clear();
+            self.is_kubernetes = is_put;
+            Ok(())
         } else if let Some(applied) = self.addresses.apply(&store_key, is_put.then_some(&*kv.value))
         {
             if applied == Ok(false) && !self.unreadable.contains_key(&store_key) {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
-use synod_routing::RequestHost;
+use synod_routing::{INTERNAL_LISTENER, RequestHost};
 
 use crate::ListenerScheme;
 use crate::downstream::Downstream;
@@ -55,6 +55,16 @@ pub(crate) fn intercept(
         }
         _ => None,
     }
+}
+
+/// Responds to the readiness probe of a gateway on Kubernetes.
+pub(crate) fn internal_health(
+    downstream: &Downstream,
+    parts: &Parts,
+) -> Option<Response<ResponseContent>> {
+    let is_probe = &*downstream.listener == INTERNAL_LISTENER && parts.uri.path() == HEALTH_PATH;
+    let is_ready = is_probe && downstream.proxy.snapshot.load().config.has_internal_hosts();
+    is_ready.then(|| text_response(parts, StatusCode::OK, "ok\n", None))
 }
 
 /// Returns whether a trusted proxy has terminated TLS. Other peers' headers are already removed.

@@ -1,5 +1,6 @@
 //! Tests that a gateway routes by the contents of its store.
 
+mod kubernetes;
 mod tunnels;
 
 use std::collections::BTreeMap;

@@ -13,6 +13,7 @@ pub(super) fn is_readable(key: &[u8]) -> bool {
     let is_registry =
         |key| Registration::parse_key(key).is_some() || StableAddress::parse_key(key).is_some();
     key.starts_with(NodeRecord::PREFIX.as_bytes())
+        || key == synod_k8s::INSTALLATION_KEY.as_bytes()
         || ObjectKey::parse(key).is_some()
         || str::from_utf8(key).is_ok_and(is_registry)
 }

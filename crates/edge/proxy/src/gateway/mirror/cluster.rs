@@ -22,19 +22,29 @@ const UNNAMED_NODE: &str = "local";
 pub(in crate::gateway) struct LocatedInstance<'a> {
     pub(in crate::gateway) id: &'a str,
     pub(in crate::gateway) registration: Cow<'a, Registration>,
-    /// `None` if the instance needs no tunnel.
-    node: Option<&'a NodeRecord>,
+    location: Location<'a>,
     priority: EndpointPriority,
+}
+
+#[derive(Clone, Copy)]
+enum Location<'a> {
+    Local,
+    Node(&'a NodeRecord),
+    Pod,
 }
 
 impl LocatedInstance<'_> {
     /// Returns the endpoint of the port that has `address` on the instance's node.
     pub(in crate::gateway) fn endpoint(&self, address: SocketAddr) -> UpstreamEndpoint {
         let Registration { app, service, .. } = &*self.registration;
-        let address = self.node.map_or(address.into(), |node| {
-            let (service, instance) = (format!("{app}/{service}"), self.id.to_owned());
-            tunnel_to(node, TunnelTarget::Instance { service, instance, port: address.port() })
-        });
+        let address = match self.location {
+            Location::Local => address.into(),
+            Location::Pod => EndpointAddress::Pod(address),
+            Location::Node(node) => {
+                let (service, instance) = (format!("{app}/{service}"), self.id.to_owned());
+                tunnel_to(node, TunnelTarget::Instance { service, instance, port: address.port() })
+            }
+        };
         UpstreamEndpoint { instance: self.id.to_owned(), address, priority: self.priority }
     }
 }
@@ -67,10 +77,15 @@ impl StoreMirror {
         service: &'a Service,
     ) -> Vec<LocatedInstance<'a>> {
         let registered = self.registrations(app, &service.name).map(|it| (&*it.instance, it));
-        if !self.is_cluster() {
-            let (node, priority) = (None, EndpointPriority::SameZone);
-            let direct =
-                |(id, it)| LocatedInstance { id, registration: Cow::Borrowed(it), node, priority };
+        if self.is_kubernetes || !self.is_cluster() {
+            let location = if self.is_kubernetes { Location::Pod } else { Location::Local };
+            let priority = EndpointPriority::SameZone;
+            let direct = |(id, it)| LocatedInstance {
+                id,
+                registration: Cow::Borrowed(it),
+                location,
+                priority,
+            };
             return registered.map(direct).collect();
         }
         let (registered, own) = (registered.collect::<BTreeMap<_, _>>(), self.own_record());
@@ -85,8 +100,8 @@ impl StoreMirror {
                 None => (Cow::Owned(self.expired_registration(instance, service)?), false),
             };
             let priority = priority(own, node, is_live);
-            let node = (node.id != own.id).then_some(node);
-            Some(LocatedInstance { id: &instance.id, registration, node, priority })
+            let location = if node.id == own.id { Location::Local } else { Location::Node(node) };
+            Some(LocatedInstance { id: &instance.id, registration, location, priority })
         });
         let mut located: Vec<_> = located.collect();
         located.sort_by_key(|instance| instance.priority);
