@@ -40,7 +40,7 @@ struct TokenRegistryInner {
 pub struct TokenOwner {
     pub app: String,
     pub service: String,
-    /// The instance's id.
+    /// The instance's id. Empty if the instances of a service share the token.
     pub instance: String,
 }
 
@@ -82,6 +82,13 @@ impl TokenRegistry {
     /// Waits until all instances adopted from an earlier daemon are registered. Cancel safe.
     pub async fn wait_recovered(&self) {
         let _ = self.0.recovered.subscribe().wait_for(|recovered| *recovered).await;
+    }
+
+    /// Replaces all tokens of instances, on a node without an agent.
+    pub fn replace_all(&self, owners: impl Iterator<Item = (String, TokenOwner)>) {
+        let owners = owners.map(|(token, owner)| (token.into_bytes(), Arc::new(owner))).collect();
+        *self.0.owners.write().unwrap_or_else(PoisonError::into_inner) = owners;
+        self.mark_recovered();
     }
 
     /// Returns the port of the app API.

@@ -1,23 +1,29 @@
 //! The front that apps reach at `$SYNOD_URL`.
 
+use std::time::Duration;
+
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use axum::{Extension, Router};
 use bytes::BytesMut;
+use http::header::CONNECTION;
+use http::{HeaderValue, Version};
 use synod_agent::{TokenOwner, TokenRegistry};
 use synod_jobs::Jobs;
 use synod_rest::{Problem, ProblemKind, bearer_token, with_defaults};
 use synod_serve::{
-    FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
-    serve_http,
+    ConnectionIo, FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream,
+    RequestExecutor, serve_http,
 };
 use synod_task::{BoxFuture, TaskKind, Tasks};
 use synod_telemetry::TelemetrySource;
+use tokio::time::sleep;
 
 use crate::events::batcher::PublishBatcher;
 use crate::events::fast_path;
+use crate::pod_callers::{CallingPod, PodCallers};
 use crate::relay::{AppRelay, CallTarget};
 use crate::router::front_routes;
 use crate::scope::TokenIdentity;
@@ -27,6 +33,8 @@ const REQUEST_TASK: TaskKind = TaskKind::transient("api-request").graceful();
 
 /// Bytes that an HTTP/2 client may send ahead per connection.
 const CONNECTION_WINDOW: u32 = 4 << 20;
+
+const DRAIN_PERIOD: Duration = Duration::from_secs(2);
 
 /// Builds the response to a request without a valid token, from the request and the reason. `None`
 /// selects the usual problem document.
@@ -42,6 +50,25 @@ pub struct AppFront {
     tokens: TokenRegistry,
     batcher: PublishBatcher,
     router: Router,
+    /// Set on Kubernetes.
+    pods: Option<PodCallers>,
+    /// Cancelled to ask clients to reconnect after their next response.
+    closing: Tasks,
+}
+
+impl AppFront {
+    /// Serves the Pods of a Kubernetes installation.
+    #[must_use]
+    pub fn with_pods(self, pods: PodCallers) -> Self {
+        Self { pods: Some(pods), ..self }
+    }
+
+    /// Moves busy Pods to other servers before this one stops.
+    pub async fn drain(&self) {
+        self.closing.cancel();
+        // HTTP/1.1 can announce a close only in a response, so wait for the next requests.
+        sleep(DRAIN_PERIOD).await;
+    }
 }
 
 impl AppApi {
@@ -64,6 +91,8 @@ impl AppApi {
             tokens,
             batcher: PublishBatcher::default(),
             router,
+            pods: None,
+            closing: self.tasks().child(),
         }
     }
 }
@@ -83,7 +112,7 @@ impl AppRelay {
             .layer(from_fn_with_state((tokens.clone(), jobs, reject), authenticate))
             .with_state(());
         let (tasks, batcher) = (self.tasks().clone(), PublishBatcher::default());
-        AppFront { api: None, tasks, tokens, batcher, router }
+        AppFront { api: None, pods: None, closing: tasks.child(), tasks, tokens, batcher, router }
     }
 }
 
@@ -98,10 +127,10 @@ async fn forward(
 
 impl synod_serve::Front for AppFront {
     fn serve(&self, FrontConnection { mut io, .. }: FrontConnection) -> BoxFuture<'static, ()> {
-        let Self { api, tasks, tokens, batcher, router } = self.clone();
+        let Self { api, tasks, tokens, batcher, router, pods, closing } = self.clone();
         Box::pin(async move {
             let received = match &api {
-                Some(api) => fast_path::serve(&mut io, api, &tokens, &batcher).await,
+                Some(api) => fast_path::serve(&mut io, api, &tokens, &batcher, &closing).await,
                 None => Some(BytesMut::new()),
             };
             let Some(received) = received else {
@@ -114,11 +143,34 @@ impl synod_serve::Front for AppFront {
             };
             // Programs keep idle connections, so request heads have no timeout.
             let options = HttpOptions { head_timeout: None, http2: Some(http2) };
+            let service = match (pods, &io) {
+                (Some(pods), ConnectionIo::Tcp(socket)) => {
+                    let Ok(peer) = socket.peer_addr() else { return };
+                    let pod = CallingPod { pods, address: peer.ip().to_canonical() };
+                    // A layer on the router itself would copy every route for each connection.
+                    let layer = from_fn_with_state((pod, closing), serve_pod);
+                    HttpService::from_router(Router::new().fallback_service(router).layer(layer))
+                }
+                _ => HttpService::from_router(router),
+            };
             let stream = HttpStream::with_prefix(received.into(), io);
-            let service = HttpService::from_router(router);
             serve_http(stream, service, options, Box::pin(tasks.cancelled())).await;
         })
     }
+}
+
+async fn serve_pod(
+    State((pod, closing)): State<(CallingPod, Tasks)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let is_http1 = request.version() < Version::HTTP_2;
+    request.extensions_mut().insert(pod);
+    let mut response = next.run(request).await;
+    if is_http1 && closing.is_cancelled() {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Attaches the caller's identity to the request, or rejects the request.
@@ -135,9 +187,11 @@ async fn authenticate(
         let detail = "send the instance's token as `Authorization: Bearer $SYNOD_TOKEN`";
         return unauthorized(&request, detail);
     };
+    let pod = request.extensions().get::<CallingPod>();
     let lookup = |token| {
         let owner = tokens.owner(token)?;
         let TokenOwner { app, service, instance } = (*owner).clone();
+        let instance = pod.and_then(|pod| pod.instance(&app, &service)).unwrap_or(instance);
         Some(TelemetrySource { app, service, instance })
     };
     let mut source = lookup(token);
@@ -155,6 +209,9 @@ async fn authenticate(
         };
     }
     let Some(source) = source else {
+        if pod.is_some() {
+            return unauthorized(&request, "invalid token: a token expires with its service");
+        }
         let detail = "invalid or expired token: a token is valid only on its node, while its instance or \
              command is running";
         return unauthorized(&request, detail);

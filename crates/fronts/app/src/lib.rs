@@ -10,6 +10,7 @@ mod config_feed;
 mod events;
 mod front;
 mod peer_routes;
+mod pod_callers;
 mod prefetch;
 mod relay;
 mod router;
@@ -19,6 +20,7 @@ mod state;
 mod subscriptions;
 
 pub use front::AppFront;
+pub use pod_callers::PodCallers;
 pub use relay::{AppRelay, standby_routes, standby_sender};
 #[cfg(feature = "schema")]
 pub use router::{config_operations, operations};

@@ -4,7 +4,7 @@ use axum::extract::State;
 use http::StatusCode;
 use synod_api::ProjectionChange;
 use synod_events::ProjectionStatus;
-use synod_rest::{AppName, Json, Problem, ServiceName};
+use synod_rest::{AppName, Json, Problem, ProblemKind, ServiceName};
 
 use crate::api::AdminApi;
 
@@ -19,6 +19,12 @@ pub(crate) async fn rebuild(
     State(api): State<AdminApi>,
     name: ServiceName,
 ) -> Result<(StatusCode, Json<ProjectionChange>), Problem> {
+    if api.daemon_info().kubernetes.is_some() {
+        let detail = "a read model cannot be rebuilt in place on Kubernetes; deploy it under a new \
+             service name with a new subscription, and remove the old service once the new one has \
+             caught up";
+        return Err(Problem::new(ProblemKind::Unsupported, detail));
+    }
     let node = &api.daemon_info().node;
     api.app_api().projections().rebuild(&name.app, &name.service, node).await?;
     let removed_before = api.app_api().projections().removed_before(&name.app).await?;

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use anyhow::{Context, Result};
 use synod_agent::TokenRegistry;
-use synod_app::AppFront;
+use synod_app::{AppFront, PodCallers};
 use synod_datadir::DataDir;
 use synod_proxy::DataPlaneView;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
@@ -16,6 +16,8 @@ use tokio::runtime::{EnterGuard, Runtime};
 
 /// High, because some apps keep one connection per thread.
 const CONNECTIONS_MAX: usize = 4096;
+/// One server may have the connections of all Pods.
+const POD_CONNECTIONS_MAX: usize = 16_384;
 
 /// Below the ephemeral range, so that no outgoing connection takes the port while the daemon is
 /// down.
@@ -116,6 +118,23 @@ impl AppServer {
         self.runtime.enter()
     }
 
+    /// Also serves `front` to the Pods that connect to `socket`.
+    pub(crate) fn serve_pods(
+        &mut self,
+        front: AppFront,
+        (socket, pods): (TcpListener, PodCallers),
+        metrics: &ConnectionMetrics,
+        tasks: &Tasks,
+    ) -> Result<()> {
+        let front = front.with_pods(pods);
+        self.runtime.pod_front = Some(front.clone());
+        let _runtime_guard = self.enter();
+        let listener = FrontListener::inherited(socket.into())?;
+        let limit = ConnectionLimit::new(POD_CONNECTIONS_MAX);
+        FrontServer::new("pods", [listener], &limit, front).start(metrics, tasks);
+        Ok(())
+    }
+
     /// Serves `front` until the returned runtime is dropped or `tasks` is cancelled.
     pub(crate) fn serve(
         self,
@@ -134,7 +153,10 @@ impl AppServer {
 }
 
 /// A runtime with one worker thread. Dropping it cancels its tasks.
-pub(crate) struct AppRuntime(Option<Runtime>);
+pub(crate) struct AppRuntime {
+    runtime: Option<Runtime>,
+    pod_front: Option<AppFront>,
+}
 
 impl AppRuntime {
     fn start() -> Result<Self> {
@@ -145,17 +167,25 @@ impl AppRuntime {
             .on_thread_park(synod_store::flush_batch)
             .enable_all()
             .build();
-        Ok(Self(Some(runtime.context("failed to start the app API's thread")?)))
+        let runtime = runtime.context("failed to start the app API's thread")?;
+        Ok(Self { runtime: Some(runtime), pod_front: None })
+    }
+
+    /// See [`AppFront::drain`]. Returns at once outside Kubernetes.
+    pub(crate) async fn drain(&self) {
+        if let Some(front) = &self.pod_front {
+            front.drain().await;
+        }
     }
 
     fn enter(&self) -> EnterGuard<'_> {
-        self.0.as_ref().expect("runtime is taken only on drop").enter()
+        self.runtime.as_ref().expect("runtime is taken only on drop").enter()
     }
 }
 
 impl Drop for AppRuntime {
     fn drop(&mut self) {
         // The drop may happen in another runtime's task, which must not block.
-        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }

@@ -2,6 +2,7 @@
 
 mod admin_listeners;
 mod control;
+mod kubernetes;
 mod node;
 mod worker;
 
@@ -40,7 +41,7 @@ pub(crate) struct DaemonComponents {
     agent_tasks: Tasks,
     front_tasks: Tasks,
     /// Keeps the app API's thread alive.
-    _app_runtime: Option<AppRuntime>,
+    app_runtime: Option<AppRuntime>,
 }
 
 enum RoleComponents {
@@ -125,6 +126,9 @@ impl DaemonComponents {
 
     pub(crate) async fn stop(self) {
         self.node.data_plane.wait_until_serving().await;
+        if let Some(runtime) = &self.app_runtime {
+            runtime.drain().await;
+        }
         self.stop_groups(STOP_TIMEOUT).await;
     }
 
@@ -188,7 +192,7 @@ impl StartContext<'_> {
             tasks: self.tasks.clone(),
             agent_tasks: self.agent_tasks.clone(),
             front_tasks: self.front_tasks.clone(),
-            _app_runtime: app_runtime,
+            app_runtime,
         }
     }
 }

@@ -32,7 +32,7 @@ use crate::gateway_port::PortChoice;
 use crate::gateway_store::GatewayStore;
 use crate::options::DaemonOptions;
 use crate::store_handle::StoreHandle;
-use crate::{app_server, node_store, public_settings, tunnel_ports};
+use crate::{app_server, node_store, pod_ports, public_settings, tunnel_ports};
 
 const SUPERVISOR_TASK: TaskKind = TaskKind::transient("data-plane-keeper");
 const CONTROL_TASK: TaskKind = TaskKind::long_running("data-plane").graceful();
@@ -125,6 +125,9 @@ impl DataPlaneHandle {
             view.update_listeners(|it| tunnel_ports::listen(data_dir, peers.identity(), it))
         });
         let tunnel = tunnel.transpose()?;
+        if let Some(peers) = adopted.peers.as_ref().filter(|_| options.kubernetes.is_some()) {
+            view.update_listeners(|sockets| pod_ports::listen_internal(peers, sockets))?;
+        }
 
         let is_confined = !public_listeners.is_empty() || tunnel.is_some();
         let dirs = GenerationDirs { is_confined, ..dirs };

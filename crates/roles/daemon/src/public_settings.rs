@@ -34,7 +34,8 @@ impl PublicSettings {
         }
         let mut acme =
             AcmeSettings::new(Some(&directory?), Some(&email?), Some(&ca?)).map_err(usage)?;
-        acme.has_http_listener = listeners.port(ListenerScheme::Http).is_some();
+        acme.has_http_listener =
+            options.kubernetes.is_some() || listeners.port(ListenerScheme::Http).is_some();
         Ok(Self { listeners, acme })
     }
 

@@ -13,6 +13,7 @@ mod error;
 mod keyring;
 mod record;
 mod root_key;
+mod service_token;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -22,5 +23,6 @@ pub use backup::{BackupSecrets, RootKeyScanner};
 pub use error::SecretError;
 pub use record::{SECRETS_PREFIX, SecretInfo, SecretOrigin, SecretVersion, TLS_APP};
 pub use root_key::{ROOT_KEY_FILE, RootKeys};
+pub use service_token::ServiceTokenKey;
 pub use store::{PreparedSecret, RootKeyReplicator, RootKeyStatus, SecretChange, SecretStore};
 pub use value::SecretValue;

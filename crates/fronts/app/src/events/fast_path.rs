@@ -16,6 +16,7 @@ use synod_caller::TraceOrigin;
 use synod_events::CloudEvent;
 use synod_rest::{BODY_BYTES_MAX, parse_bearer};
 use synod_serve::ConnectionIo;
+use synod_task::Tasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::batcher::PublishBatcher;
@@ -55,6 +56,7 @@ pub(crate) async fn serve(
     api: &AppApi,
     tokens: &TokenRegistry,
     batcher: &PublishBatcher,
+    closing: &Tasks,
 ) -> Option<BytesMut> {
     let mut received = BytesMut::new();
     let mut response = Vec::new();
@@ -66,7 +68,7 @@ pub(crate) async fn serve(
                 let len = head.head_len + head.body_len;
                 match publish(api, tokens, batcher, &head, &received[head.head_len..len]).await {
                     Some(published) => {
-                        write_response(&mut response, &published, api.tasks().is_cancelled());
+                        write_response(&mut response, &published, closing.is_cancelled());
                     }
                     None => return Some(received),
                 }
