@@ -1,12 +1,14 @@
 //! `synod snapshot`: backs up the store, and restores a backup as a new cluster.
 
 mod blobs;
+mod data_only;
 mod keys;
 mod save;
 mod trailer;
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+use std::{fs, io};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
@@ -75,8 +77,13 @@ enum SnapshotCommand {
 
 #[derive(Debug, Args)]
 struct RestoreArgs {
-    /// The snapshot file; use the same file for all members
+    /// The snapshot file, or - for standard input; use the same file for all members
     file: PathBuf,
+
+    /// Omit the nodes and leave the apps down, to move their events, keys and secrets to another
+    /// kind of installation
+    #[arg(long, conflicts_with_all = ["initial_cluster", "authority"])]
+    data_only: bool,
 
     /// This member's name
     #[arg(long, default_value = "default", value_name = "NAME")]
@@ -126,12 +133,26 @@ async fn execute(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
             save::run(session, &client, file, extras).await
         }
         SnapshotCommand::Status { file, output } => status(session, file, *output),
-        SnapshotCommand::Restore(args) => restore(session, args),
+        SnapshotCommand::Restore(args) => Box::pin(restore(session, args)).await,
     }
 }
 
 fn open_backup(file: &Path) -> Result<BackupFile> {
     BackupFile::read(file).with_context(|| format!("{} is not a valid backup", file.display()))
+}
+
+/// Copies standard input to a file, because a backup is read from its end.
+fn receive_backup(data_dir: &DataDir) -> Result<BackupFile> {
+    data_dir.require_local("`synod snapshot restore`")?;
+    data_dir.create()?;
+    let path = data_dir.path().join("backup.received");
+    let backup = fs::File::create(&path)
+        .and_then(|mut file| io::copy(&mut io::stdin(), &mut file))
+        .with_context(|| format!("cannot write {}", path.display()))
+        .and_then(|_| BackupFile::read(&path).context("standard input is not a valid backup"));
+    // The backup keeps the file open.
+    let _ = fs::remove_file(&path);
+    backup
 }
 
 fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exit> {
@@ -184,10 +205,18 @@ fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exi
     Ok(Exit::Success)
 }
 
-fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
+async fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     let authority = args.authority.as_deref().map(read_authority).transpose()?;
     reject_node(&session.data_dir)?;
-    let BackupFile { mut backup, mut root_keys, mut blobs } = open_backup(&args.file)?;
+    let BackupFile { mut backup, mut root_keys, mut blobs } = match args.file.to_str() {
+        Some("-") => receive_backup(&session.data_dir)?,
+        _ => open_backup(&args.file)?,
+    };
+    if args.data_only {
+        blobs = None;
+    } else {
+        data_only::require_same_platform(&mut backup, session.data_dir.path())?;
+    }
     let secrets = BackupSecrets::read(backup.state_mut())?;
     secrets.mark_restored(backup.state_mut())?;
     if let Some(file) = &args.key_file {
@@ -215,7 +244,12 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     let identity = bootstrap.identity();
     session.data_dir.require_local("`synod snapshot restore`")?;
     session.data_dir.create()?;
-    let store = session.data_dir.store();
+    let mut store = session.data_dir.store();
+    if args.data_only {
+        store.set_extension("restoring");
+        // An interrupted restore may have left this directory.
+        let _ = fs::remove_dir_all(&store);
+    }
     reject_leftovers(&session.data_dir, authority.is_some())?;
     warnings.extend(keys::install(&root_keys, session.data_dir.path(), &secrets)?);
     if let Some(blobs) = &mut blobs {
@@ -238,9 +272,16 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
             anyhow::Error::new(error).context(format!("failed to restore into {}", store.display()))
         }
     })?;
+    if args.data_only {
+        data_only::finish(&store, &session.data_dir.store()).await?;
+    }
     save_name(&session.data_dir, &args.name)?;
     let command = match blobs {
+        _ if data_only::is_pod(session.data_dir.path()) => {
+            "`synod kube install`, unless that is running"
+        }
         Some(_) => "`synod cluster init --advertise HOST`",
+        None if args.data_only => "`synod up`",
         None => "`synod server`, or with `synod up` if the backup is of a daemon",
     };
     session.terminal.info(&format!(
@@ -305,7 +346,7 @@ fn read_authority(file: &Path) -> Result<ClusterCa, Failure> {
 /// the new member cannot use.
 fn reject_leftovers(data_dir: &DataDir, has_authority: bool) -> Result<(), Failure> {
     let store = data_dir.store();
-    let mut files = std::fs::read_dir(&store).into_iter().flatten().flatten();
+    let mut files = fs::read_dir(&store).into_iter().flatten().flatten();
     if files.any(|file| file.file_name() != "lock") {
         let message = format!("{}: {}", store.display(), RestoreError::NotEmpty);
         return Err(Failure::new(FailureKind::Conflict, message));
