@@ -118,7 +118,17 @@ pub struct InstanceStatus {
     pub address: Option<IpAddr>,
     /// One-line messages that name the limits that are not enforced, the reason and the remedy.
     pub unenforced_limits: Vec<String>,
+    /// The name of the instance's Pod. Set only on Kubernetes.
+    pub pod: Option<String>,
     pub exit: Option<Exit>,
+}
+
+impl InstanceStatus {
+    /// Returns the reason that a Pod's container is down, in the words of Kubernetes.
+    #[must_use]
+    pub fn pod_failure(&self) -> Option<&String> {
+        self.reason.as_ref().filter(|_| self.pod.is_some() && self.phase == Phase::Exited)
+    }
 }
 
 /// The lifecycle phase of an instance. It only moves forward.

@@ -199,6 +199,9 @@ impl SlotSummary {
 /// Returns the progress of a slot's newest instance, and the reason it is not ready.
 fn progress(job: &Job, newest: ObservedInstance<'_>) -> (SlotProgress, Option<String>) {
     let ObservedInstance { instance, status } = newest;
+    if let Some(reason) = status.and_then(|status| status.pod_failure()) {
+        return (SlotProgress::Failed, Some(reason.clone()));
+    }
     if newest.is_exited() {
         return match newest.failure() {
             Some(cause) => (SlotProgress::Failed, Some(cause.to_string())),

@@ -41,6 +41,7 @@ pub use control::{ControlLoop, ControlLoopOptions};
 pub use data_binding::{DataBinding, DataSlot};
 pub use error::{AppChangeError, AppReadError, ApplyError, NotFoundError};
 pub use jobs::{JobValues, Jobs, PreparedApply, RunningApps};
+pub use mirror::{JobsMirror, MirroredApp, Versioned};
 pub use node_apps::NodeAppsWatch;
 pub use plan::{ApplyPlan, PlanChange, PlanRow, PlanTarget, ValueKind, ValueRow};
 pub use record::{AppRecord, AppState, ApplyParams};

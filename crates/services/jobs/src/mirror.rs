@@ -14,18 +14,20 @@ use crate::{AppReadError, AppRecord, NotFoundError};
 
 /// A value with the revision that wrote it.
 #[derive(Clone, Debug)]
-pub(crate) struct Versioned<T> {
-    pub(crate) value: Arc<T>,
-    pub(crate) revision: Revision,
+pub struct Versioned<T> {
+    pub value: Arc<T>,
+    /// The revision that created the key.
+    pub created: Revision,
+    pub revision: Revision,
 }
 
 /// The stored objects of one app.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MirroredApp {
-    pub(crate) record: Option<Versioned<AppRecord>>,
-    pub(crate) jobs: BTreeMap<String, Versioned<Job>>,
-    pub(crate) instances: BTreeMap<String, Versioned<Instance>>,
-    pub(crate) statuses: BTreeMap<String, InstanceStatus>,
+pub struct MirroredApp {
+    pub record: Option<Versioned<AppRecord>>,
+    pub jobs: BTreeMap<String, Versioned<Job>>,
+    pub instances: BTreeMap<String, Versioned<Instance>>,
+    pub statuses: BTreeMap<String, InstanceStatus>,
     /// Values that cannot be read, by key.
     pub(crate) corrupt: BTreeMap<String, CorruptValueError>,
 }
@@ -52,9 +54,9 @@ impl MirrorScope<'_> {
 
 /// A copy of the objects in the store at one revision.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct JobsMirror {
-    pub(crate) revision: Revision,
-    pub(crate) apps: BTreeMap<String, MirroredApp>,
+pub struct JobsMirror {
+    pub revision: Revision,
+    pub apps: BTreeMap<String, MirroredApp>,
     pub(crate) nodes: BTreeMap<String, Node>,
 }
 
@@ -81,7 +83,7 @@ impl JobsMirror {
     }
 
     /// Applies a watch update. Returns whether a mirrored object may have changed.
-    pub(crate) fn apply(&mut self, update: &RangeUpdate) -> bool {
+    pub fn apply(&mut self, update: &RangeUpdate) -> bool {
         if update.is_snapshot() {
             *self = Self::default();
         }
@@ -134,7 +136,7 @@ impl JobsMirror {
     }
 
     /// Returns the app, if it exists and all its values are readable.
-    pub(crate) fn app(&self, app: &str) -> Result<&MirroredApp, AppReadError> {
+    pub fn app(&self, app: &str) -> Result<&MirroredApp, AppReadError> {
         let state = self.apps.get(app);
         if let Some(corrupt) = state.and_then(|state| state.corrupt.values().next()) {
             return Err(corrupt.clone().into());
@@ -164,7 +166,8 @@ impl MirroredApp {
     }
 
     /// Returns the instances of a service by slot, oldest first within a slot.
-    pub(crate) fn instances_of(&self, service: &str) -> Vec<ObservedInstance<'_>> {
+    #[must_use]
+    pub fn instances_of(&self, service: &str) -> Vec<ObservedInstance<'_>> {
         // Each id starts with `<service>-`, and `.` is the character after `-`.
         let range = self.instances.range(format!("{service}-")..format!("{service}."));
         let all = range.map(|(_, instance)| &*instance.value);
@@ -177,7 +180,8 @@ impl MirroredApp {
     }
 
     /// Returns the services that depend on `service`, directly or indirectly.
-    pub(crate) fn dependents(&self, service: &str) -> BTreeSet<&str> {
+    #[must_use]
+    pub fn dependents(&self, service: &str) -> BTreeSet<&str> {
         let mut dependents = BTreeSet::new();
         let mut stack = vec![service];
         while let Some(needed) = stack.pop() {
@@ -247,7 +251,7 @@ impl MirroredApp {
 
 impl<T> Versioned<T> {
     fn new(value: T, kv: &KeyValue) -> Self {
-        Self { value: Arc::new(value), revision: kv.mod_revision }
+        Self { value: Arc::new(value), created: kv.create_revision, revision: kv.mod_revision }
     }
 }
 

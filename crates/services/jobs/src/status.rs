@@ -162,7 +162,7 @@ impl InstanceReport {
             };
         };
         let exit = status.exit.as_ref();
-        let cause = exit.map(|exit| exit.cause.to_string());
+        let cause = status.pod_failure().cloned().or_else(|| Some(exit?.cause.to_string()));
         match status.phase {
             Phase::Starting => ("starting", status.reason.clone()),
             Phase::Running if status.ready => ("ready", None),
@@ -182,20 +182,23 @@ impl InstanceReport {
 }
 
 impl ServiceStatus {
+    /// The number of consecutive failures after which a command stops waiting.
+    pub const FAILURES_MAX: u32 = 3;
+
     /// Returns whether the service has failed so often in a row that a command should stop waiting.
     #[must_use]
     pub fn keeps_failing(&self) -> bool {
-        const FAILURES_MAX: u32 = 3;
         self.instances.iter().any(|report| {
             let Instance { failures, not_before_ms, .. } = report.instance;
             // While an old instance still serves, only failures of the new version count.
-            let is_replacement = report.status.is_none() && report.instance.version == self.version;
+            let is_down = report.status.as_ref().is_none_or(|s| s.pod_failure().is_some());
+            let is_replacement = is_down && report.instance.version == self.version;
             let has_failed = match self.summary.state {
                 ServiceState::Failed => true,
                 ServiceState::Degraded | ServiceState::Updating => is_replacement,
                 _ => false,
             };
-            has_failed && (failures >= FAILURES_MAX || not_before_ms == NEVER_MS)
+            has_failed && (failures >= Self::FAILURES_MAX || not_before_ms == NEVER_MS)
         })
     }
 

@@ -149,6 +149,7 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             has_private_ports: false,
             address: None,
             unenforced_limits: Vec::new(),
+            pod: None,
             standby_address: None,
             reason: None,
             pid: None,

@@ -494,6 +494,7 @@ fn starting_status(id: &str) -> InstanceStatus {
         has_private_ports: false,
         address: None,
         unenforced_limits: Vec::new(),
+        pod: None,
         standby_address: None,
         reason: None,
         pid: None,

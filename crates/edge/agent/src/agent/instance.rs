@@ -140,6 +140,7 @@ impl InstanceTask {
             has_private_ports: false,
             address: None,
             unenforced_limits: Vec::new(),
+            pod: None,
             standby_address: None,
             reason: None,
             pid: None,

@@ -183,6 +183,7 @@ impl EventsHarness {
             has_private_ports: false,
             address: None,
             unenforced_limits: Vec::new(),
+            pod: None,
             id,
             phase,
             ready,

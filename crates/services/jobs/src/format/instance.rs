@@ -182,6 +182,7 @@ fields!(InstanceStatus {
     has_private_ports: bool,
     address: Option<IpAddr>,
     unenforced_limits: Vec<String>,
+    pod: Option<String>,
 });
 
 words!(Phase {

@@ -120,6 +120,12 @@ impl AppDiff {
             }
             if let Some(old) = old.filter(|_| !retried.is_empty()) {
                 job = refresh_environment(job, &old.value, caller);
+                // Only new Pods end the backoff of Kubernetes.
+                let status = |instance: &Instance| snapshot.state.statuses.get(&instance.id);
+                if retried.iter().any(|(failed, _)| status(failed).is_some_and(|s| s.pod.is_some()))
+                {
+                    job.get_or_insert_with(|| (*old.value).clone()).restart_nonce += 1;
+                }
             }
             if change == PlanChange::Unchanged
                 && let Some(started_ms) = earliest_restart_ms(&snapshot.state, name)

@@ -62,6 +62,7 @@ pub(crate) fn running_status(id: &str, started_ms: u64) -> InstanceStatus {
         has_private_ports: false,
         address: None,
         unenforced_limits: Vec::new(),
+        pod: None,
         standby_address: None,
         reason: None,
         pid: Some(1),

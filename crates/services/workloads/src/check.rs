@@ -1,0 +1,50 @@
+//! Asks the API server whether it would accept an app.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use synod_k8s::{Installation, ObjectKind, ServiceValues, render_routes, render_service};
+use synod_kube::{KubeClient, WriteMode};
+use synod_spec::App;
+
+use crate::apply::{CheckError, apply_object};
+use crate::object::DesiredObject;
+
+const CONCURRENT_REQUESTS: usize = 8;
+
+/// Checks the ownership of each name, and applies each object as a dry run with empty values.
+///
+/// # Errors
+/// Fails if a name is taken, or the API server refuses an object or is unavailable.
+pub async fn check_app(
+    kube: &KubeClient,
+    installation: &Installation,
+    app: &App,
+) -> Result<(), CheckError> {
+    for objects in render_app(installation, app)?.chunks(CONCURRENT_REQUESTS) {
+        let mut checks = Vec::new();
+        for object in objects {
+            checks.push(apply_object(kube, object, WriteMode::DryRun));
+        }
+        join_all(checks).await.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+fn render_app(installation: &Installation, app: &App) -> Result<Vec<DesiredObject>, CheckError> {
+    let mut bodies = render_routes(app, installation);
+    for service in app.services.values() {
+        let rendered = render_service(app, service, &ServiceValues::default(), installation);
+        bodies.extend(rendered.map_err(|error| CheckError::Refused(error.to_string()))?);
+    }
+    let mut objects = BTreeMap::new();
+    for object in bodies.into_iter().filter_map(DesiredObject::new) {
+        let (kind, name) = object.id.clone();
+        let is_duplicate = objects.insert(object.id.clone(), object).is_some();
+        if is_duplicate && kind != ObjectKind::PersistentVolumeClaim {
+            let message = format!("two parts of the app need a {kind} named {name}; rename one");
+            return Err(CheckError::Refused(message));
+        }
+    }
+    Ok(objects.into_values().collect())
+}

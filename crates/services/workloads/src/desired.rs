@@ -1,0 +1,76 @@
+//! Renders a job with its configurations and secrets.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use synod_config::ConfigStore;
+use synod_jobs::Versioned;
+use synod_k8s::{Installation, SecretValue, ServiceValues, port_numbers, render_service};
+use synod_placement::Job;
+use synod_registry::RegisteredPort;
+use synod_secrets::{SecretStore, ServiceTokenKey};
+use synod_spec::App;
+use synod_store::Store;
+
+use crate::object::DesiredObject;
+use crate::stamp::{PodStamp, STAMP_ANNOTATION, digest};
+
+pub(crate) type RenderError = Box<dyn std::error::Error + Send + Sync>;
+
+pub(crate) async fn fetch_values(
+    store: &dyn Store,
+    configs: &ConfigStore,
+    secrets: &SecretStore,
+    stored: &Versioned<Job>,
+) -> Result<ServiceValues, RenderError> {
+    let job = &*stored.value;
+    let key = ServiceTokenKey::load(store, secrets).await?;
+    let token = key.token(&job.app, &job.spec.name, stored.created);
+    let mut values = ServiceValues { token, ..ServiceValues::default() };
+    for (name, bound) in &job.bindings.configs {
+        let config = configs.get(&bound.app, &bound.name, Some(bound.version)).await?;
+        values.configs.insert(name.clone(), config.content);
+    }
+    for (name, bound) in &job.bindings.secrets {
+        let current = secrets.reveal(&job.app, name, bound.version).await?.as_bytes().to_vec();
+        let previous = match bound.previous {
+            Some(version) => secrets.reveal(&job.app, name, version).await?.as_bytes().to_vec(),
+            None => Vec::new(),
+        };
+        values.secrets.insert(name.clone(), SecretValue { current, previous });
+    }
+    Ok(values)
+}
+
+pub(crate) fn render_job(
+    app: &App,
+    job: &Job,
+    mut values: ServiceValues,
+    installation: &Installation,
+) -> Result<Vec<Arc<DesiredObject>>, RenderError> {
+    values.revision = format!("{}-{}", job.version, job.restart_nonce);
+    let mut bodies = render_service(app, &job.spec, &values, installation)?;
+    if let Some(template) = bodies.last_mut().and_then(|last| last.pointer_mut("/spec/template")) {
+        stamp(template, job);
+    }
+    Ok(to_objects(bodies))
+}
+
+pub(crate) fn to_objects(bodies: Vec<Value>) -> Vec<Arc<DesiredObject>> {
+    bodies.into_iter().filter_map(DesiredObject::new).map(Arc::new).collect()
+}
+
+fn stamp(template: &mut Value, job: &Job) {
+    let numbers = port_numbers(&job.spec);
+    let ports = job.spec.ports.iter().filter_map(|port| {
+        let number = *numbers.get(&port.name)?;
+        Some((port.name.clone(), RegisteredPort { number, protocol: port.protocol }))
+    });
+    let stamp = PodStamp {
+        version: job.version.clone(),
+        restart_nonce: job.restart_nonce,
+        template: digest(template),
+        ports: ports.collect(),
+    };
+    template["metadata"]["annotations"][STAMP_ANNOTATION] = json!(stamp).to_string().into();
+}

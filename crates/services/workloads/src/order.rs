@@ -1,0 +1,106 @@
+//! Orders the starts, updates and stops of an app's services by their `needs`.
+
+use synod_jobs::MirroredApp;
+use synod_placement::{
+    Job, JobState, JobSummary, ServiceState, VersionRequirement, summary, unmet_reason,
+};
+use synod_spec::Kind;
+
+use crate::cache::{ObjectCache, OwnedObjects};
+use crate::meta::Owner;
+use crate::object::{ObservedObject, is_workload};
+use crate::plan::Goal;
+
+#[derive(Clone, Copy)]
+pub(crate) struct AppView<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) state: &'a MirroredApp,
+    pub(crate) cache: &'a ObjectCache,
+}
+
+impl<'a> AppView<'a> {
+    pub(crate) fn job(self, service: &str) -> Option<&'a Job> {
+        self.state.jobs.get(service).map(|job| &*job.value)
+    }
+
+    pub(crate) fn owned(self, service: &str) -> &'a OwnedObjects {
+        self.cache.get(&Owner::new(self.name, service))
+    }
+
+    /// Returns the workload that has the job's version.
+    pub(crate) fn workload(self, job: &Job) -> Option<&'a ObservedObject> {
+        let mut objects = self.owned(&job.spec.name).objects.values();
+        objects.find(|object| object.stamp.as_ref().is_some_and(|stamp| stamp.is_current(job)))
+    }
+
+    pub(crate) fn goal(self, job: &Job) -> Goal {
+        let is_stopping = |name: &&str| {
+            self.job(name).is_some_and(|job| job.state != JobState::Run) && self.is_active(name)
+        };
+        let is_done = || self.summary(job).state == ServiceState::Done;
+        match job.state {
+            JobState::Run if job.spec.can_finish() && is_done() => Goal::Done,
+            JobState::Run if self.must_release_data(job) => Goal::Stop,
+            JobState::Run if self.wait_reasons(job).is_empty() => Goal::Run,
+            JobState::Run => Goal::Wait,
+            _ if self.state.dependents(&job.spec.name).iter().any(is_stopping) => Goal::Wait,
+            JobState::Stop => Goal::Stop,
+            JobState::Remove => Goal::Remove,
+        }
+    }
+
+    /// Returns the reasons not to apply the job's version yet. Once it is applied, Kubernetes
+    /// restarts its Pods regardless of `needs`.
+    pub(crate) fn wait_reasons(self, job: &Job) -> Vec<String> {
+        if self.workload(job).is_some() {
+            return Vec::new();
+        }
+        let mut reasons = self.unmet_needs(job);
+        let holders = self
+            .state
+            .jobs
+            .iter()
+            .filter(|(name, other)| prepares_data(job, &other.value) && self.is_active(name));
+        reasons.extend(holders.map(|(name, _)| format!("{name} still uses its data")));
+        reasons
+    }
+
+    fn unmet_needs(self, job: &Job) -> Vec<String> {
+        let mut pods = self.owned(&job.spec.name).pods.values();
+        let is_restart = pods.any(|pod| pod.stamp.version == job.version);
+        let version =
+            if is_restart { VersionRequirement::Any } else { VersionRequirement::Current };
+        let needs = job.spec.needs.iter().filter_map(|need| {
+            let summary = self.job(&need.service).map(|needed| self.summary(needed));
+            unmet_reason(need, summary.as_ref(), version)
+        });
+        needs.collect()
+    }
+
+    /// Returns whether a task waits only for the volume of this job's Pods.
+    fn must_release_data(self, job: &Job) -> bool {
+        job.spec.needs.iter().filter_map(|need| self.job(&need.service)).any(|task| {
+            prepares_data(task, job)
+                && self.summary(task).state == ServiceState::Pending
+                && self.unmet_needs(task).is_empty()
+        })
+    }
+
+    fn summary(self, job: &Job) -> JobSummary {
+        summary(job, &self.state.instances_of(&job.spec.name))
+    }
+
+    fn is_active(self, service: &str) -> bool {
+        let owned = self.owned(service);
+        !owned.pods.is_empty() || owned.objects.keys().any(|id| is_workload(id.0))
+    }
+}
+
+/// Returns whether `task` runs before `service`, on the same data.
+fn prepares_data(task: &Job, service: &Job) -> bool {
+    let (task, service) = (&task.spec, &service.spec);
+    (task.kind, service.kind) == (Kind::Task, Kind::Service)
+        && service.needs.iter().any(|need| need.service == task.name)
+        && (task.directories().any(|dir| service.directories().any(|own| own == dir))
+            || task.exclusive_volumes().any(|v| service.exclusive_volumes().any(|own| own == v)))
+}

@@ -1,0 +1,306 @@
+//! The loop, and its work while it holds the epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use synod_config::ConfigStore;
+use synod_controller::{Epoch, LoopCandidate, RoundError};
+use synod_jobs::{AppState, ControlLoopOptions, keys};
+use synod_k8s::{Installation, render_routes};
+use synod_kube::{KubeClient, WatchEvent};
+use synod_placement::JobState;
+use synod_secrets::SecretStore;
+use synod_store::{BoxFuture, Error as StoreError, Op, Revision, Store};
+use tokio::time::MissedTickBehavior;
+
+use crate::apply::CheckError;
+use crate::cache::{self, CacheEvent, ObjectCache};
+use crate::desired::{fetch_values, render_job, to_objects};
+use crate::meta::{Owner, one_line};
+use crate::metrics::LoopMetrics;
+use crate::mirror::PodMirror;
+use crate::object::{DesiredObject, WorkloadCondition};
+use crate::order::AppView;
+use crate::plan::{Action, Goal, Planner};
+use crate::records::{StoreRecords, instance_ops};
+use crate::writer::KubeWriter;
+
+/// The interval of retries, and of the checks that depend on time.
+const TICK: Duration = Duration::from_secs(1);
+const EVENTS_PER_ROUND: usize = 256;
+
+/// Takes the place of [`synod_jobs::ControlLoop`] and the agents on Kubernetes.
+pub struct WorkloadLoop {
+    pub store: Arc<dyn Store>,
+    pub configs: ConfigStore,
+    pub secrets: SecretStore,
+    pub kube: KubeClient,
+    pub installation: Installation,
+    pub options: ControlLoopOptions,
+    pub metrics: Arc<LoopMetrics>,
+}
+
+impl WorkloadLoop {
+    /// Runs until `cancel` completes, then releases the epoch. Waits while another loop holds it.
+    ///
+    /// # Errors
+    /// Fails if the store has stopped.
+    #[must_use]
+    pub fn run(self, cancel: BoxFuture<'static, ()>) -> BoxFuture<'static, Result<(), StoreError>> {
+        Box::pin(async move {
+            let candidate = LoopCandidate {
+                store: self.store.clone(),
+                name: "jobs",
+                holder: self.options.holder.clone(),
+                lease_ttl: self.options.lease_ttl,
+            };
+            let context = &self;
+            let round = |epoch| async move {
+                let Err(error) = Reconciler::new(context, epoch).run().await;
+                error
+            };
+            candidate.run(cancel, round).await
+        })
+    }
+}
+
+struct Rendered {
+    /// The newer revision of the app's record and the job.
+    revision: Revision,
+    objects: Result<Vec<Arc<DesiredObject>>, String>,
+}
+
+struct Reconciler<'a> {
+    context: &'a WorkloadLoop,
+    records: StoreRecords,
+    cache: ObjectCache,
+    writer: KubeWriter<'a>,
+    rendered: BTreeMap<Owner, Rendered>,
+}
+
+impl<'a> Reconciler<'a> {
+    fn new(context: &'a WorkloadLoop, epoch: Epoch) -> Self {
+        Self {
+            context,
+            records: StoreRecords::new(context.store.clone(), epoch),
+            cache: ObjectCache::default(),
+            writer: KubeWriter::new(&context.kube, &context.metrics),
+            rendered: BTreeMap::new(),
+        }
+    }
+
+    async fn run(&mut self) -> Result<Infallible, RoundError> {
+        let mut events = cache::watch(&self.context.kube).ready_chunks(EVENTS_PER_ROUND);
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let has_work = self.cache.is_complete() && !self.records.dirty.is_empty();
+            tokio::select! {
+                result = self.records.advance() => result?,
+                Some(events) = events.next() => self.on_events(events),
+                Some(owner) = self.writer.next() => drop(self.records.dirty.insert(owner.app)),
+                _ = ticks.tick() => self.on_tick(),
+                () = tokio::task::yield_now(), if has_work => {}
+            }
+            // Before the first lists, every Pod would seem to be gone.
+            if self.cache.is_complete() {
+                for app in std::mem::take(&mut self.records.dirty) {
+                    self.reconcile(&app).await?;
+                }
+            }
+        }
+    }
+
+    fn on_events(&mut self, events: Vec<CacheEvent>) {
+        for event in events {
+            let meta = match &event.1 {
+                WatchEvent::Changed(item) | WatchEvent::Deleted(item) => item.meta(),
+                _ => None,
+            };
+            match meta {
+                Some(meta) => drop(self.records.dirty.insert(meta.owner.app.clone())),
+                None => self.records.dirty.extend(self.records.jobs.apps.keys().cloned()),
+            }
+            self.writer.on_event(&event);
+            self.cache.apply(event);
+        }
+        self.context.metrics.pods.store(self.cache.pod_count(), Relaxed);
+        self.context.metrics.interrupted_watches.store(self.cache.errors.len(), Relaxed);
+    }
+
+    fn on_tick(&mut self) {
+        let StoreRecords { jobs, dirty, .. } = &mut self.records;
+        let failed = self.rendered.iter().filter(|(_, rendered)| rendered.objects.is_err());
+        let failed = failed.map(|(owner, _)| owner).chain(self.writer.failed_owners());
+        dirty.extend(failed.map(|owner| owner.app.clone()));
+        self.rendered
+            .retain(|owner, old| old.objects.is_ok() && jobs.apps.contains_key(&owner.app));
+        // A held instance has no status.
+        let waiting = jobs.apps.iter().filter(|(_, app)| app.instances.len() != app.statuses.len());
+        dirty.extend(waiting.map(|(name, _)| name.clone()));
+    }
+
+    /// Returns `None` for an app that the store lacks or cannot read. Its objects are left alone.
+    fn view<'v>(&'v self, app: &'v str) -> Option<AppView<'v>> {
+        Some(AppView { name: app, state: self.records.jobs.app(app).ok()?, cache: &self.cache })
+    }
+
+    async fn reconcile(&mut self, app: &str) -> Result<(), RoundError> {
+        self.render(app).await;
+        let Some(view) = self.view(app) else { return Ok(()) };
+        let ops: Vec<_> = owners(view).iter().flat_map(|owner| self.mirror(view, owner)).collect();
+        self.records.commit(&ops).await?;
+        // The wait for the commit may have brought newer jobs.
+        self.render(app).await;
+        let Some(view) = self.view(app) else { return Ok(()) };
+        let plans: Vec<_> = owners(view).into_iter().map(|o| (self.plan(view, &o), o)).collect();
+        let removable = self.removable(view);
+        for (mut actions, owner) in plans {
+            if actions.is_empty() {
+                self.writer.forget_error(&owner);
+            }
+            self.writer.retain_due(&owner, &mut actions);
+            if !actions.is_empty() {
+                // Kubernetes cannot check the epoch. The next leader repairs a write that is late.
+                self.records.check_epoch().await?;
+                self.writer.start(owner, actions);
+            }
+        }
+        match removable {
+            Some((key, revision)) => self.records.remove(key, revision).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Renders the app's routes and jobs, if they have changed.
+    async fn render(&mut self, app: &str) {
+        let WorkloadLoop { store, configs, secrets, installation, .. } = self.context;
+        let Ok(state) = self.records.jobs.app(app) else { return };
+        let Some(record) = &state.record else { return };
+        let manifest = &record.value.app;
+        let services: Vec<_> = state.jobs.keys().map(String::as_str).chain([""]).collect();
+        for service in services {
+            let (owner, job) = (Owner::new(app, service), state.jobs.get(service));
+            let revision = job.map_or(record.revision, |job| job.revision.max(record.revision));
+            if self.rendered.get(&owner).is_some_and(|old| old.revision == revision) {
+                continue;
+            }
+            let objects = match job {
+                None => Ok(to_objects(render_routes(manifest, installation))),
+                Some(job) if job.value.state != JobState::Run => Ok(Vec::new()),
+                Some(job) => fetch_values(&**store, configs, secrets, job)
+                    .await
+                    .and_then(|values| render_job(manifest, &job.value, values, installation))
+                    .map_err(|error| one_line(&error.to_string())),
+            };
+            self.writer.forget_error(&owner);
+            self.rendered.insert(owner, Rendered { revision, objects });
+        }
+    }
+
+    fn planner(&self, owner: &Owner) -> Option<Planner<'_>> {
+        let desired = self.rendered.get(owner)?.objects.as_ref().ok()?;
+        Some(Planner { desired, owned: self.cache.get(owner) })
+    }
+
+    fn plan(&self, view: AppView<'_>, owner: &Owner) -> Vec<Action> {
+        let goal = match view.job(&owner.service) {
+            Some(job) => view.goal(job),
+            None if owner.service.is_empty() && !is_removed(view) => Goal::Run,
+            None => {
+                return Planner { desired: &[], owned: self.cache.get(owner) }.plan(Goal::Remove);
+            }
+        };
+        let mut actions = self.planner(owner).map(|planner| planner.plan(goal)).unwrap_or_default();
+        let is_rolling = || {
+            let mut planners = owners(view).into_iter().filter_map(|other| self.planner(&other));
+            planners.any(|planner| planner.has_outdated_pods())
+        };
+        actions.retain(|action| {
+            !(goal == Goal::Run && action.deletes_gateway_service() && is_rolling())
+        });
+        actions
+    }
+
+    /// Returns the operations that make the store match the owner's Pods.
+    fn mirror(&self, view: AppView<'_>, owner: &Owner) -> Vec<Op> {
+        let stored = view.state.instances_of(&owner.service);
+        let (mut instances, mut registrations) = (Vec::new(), Vec::new());
+        if let Some(job) = view.job(&owner.service) {
+            let mut wait_reasons = view.wait_reasons(job);
+            if let Some(CheckError::Unavailable(error)) = self.writer.error(owner) {
+                wait_reasons.push(one_line(&error.to_string()));
+            }
+            let node_count = view.workload(job).and_then(|workload| workload.node_count);
+            let mirror = PodMirror {
+                job,
+                pods: &self.cache.get(owner).pods,
+                stored: &stored,
+                slot_count: node_count.map_or(job.spec.instances, |count| count.max(1)),
+                wait_reasons: &wait_reasons,
+                condition: self.condition(owner),
+                has_values: self.planner(owner).is_some_and(|planner| planner.has_values()),
+                serial: self.records.jobs.revision.get(),
+                now_ms: (self.context.options.now_ms)(),
+            };
+            instances = mirror.instances();
+            registrations.extend(instances.iter().filter_map(|new| mirror.registration(new)));
+        }
+        let mut ops = self.records.registry_ops(owner, registrations);
+        ops.extend(instance_ops(view.name, &stored, &instances));
+        ops
+    }
+
+    fn condition(&self, owner: &Owner) -> Option<WorkloadCondition> {
+        match (self.rendered.get(owner).map(|new| &new.objects), self.writer.error(owner)) {
+            (Some(Err(reason)), _) | (_, Some(CheckError::Refused(reason))) => {
+                Some(WorkloadCondition::Rejected(reason.clone()))
+            }
+            // The condition of an outdated workload does not describe this job.
+            _ => self.cache.condition(self.planner(owner)?.applied_workload()?),
+        }
+    }
+
+    /// Returns the key of a removed job or app that has nothing left in Kubernetes.
+    fn removable(&self, view: AppView<'_>) -> Option<(String, Revision)> {
+        let is_gone = |service: &str| {
+            self.cache.errors.is_empty()
+                && self.cache.services(view.name).all(|other| other != service)
+                && self.writer.is_settled(&Owner::new(view.name, service))
+                && view.state.instances_of(service).is_empty()
+        };
+        if is_removed(view) && owners(view).iter().all(|owner| is_gone(&owner.service)) {
+            return Some((keys::app(view.name), view.state.record.as_ref()?.revision));
+        }
+        let mut jobs = view.state.jobs.iter();
+        let (name, job) =
+            jobs.find(|(name, job)| job.value.state == JobState::Remove && is_gone(name))?;
+        Some((keys::job(view.name, name), job.revision))
+    }
+}
+
+impl Drop for Reconciler<'_> {
+    fn drop(&mut self) {
+        self.context.metrics.pods.store(0, Relaxed);
+        self.context.metrics.interrupted_watches.store(0, Relaxed);
+    }
+}
+
+/// Returns the app itself, and each service that has a job, an instance or an object.
+fn owners(view: AppView<'_>) -> Vec<Owner> {
+    let mut services = BTreeSet::from([""]);
+    services.extend(view.state.jobs.keys().map(String::as_str));
+    services.extend(view.state.instances.values().map(|instance| &*instance.value.service));
+    services.extend(view.cache.services(view.name));
+    services.into_iter().map(|service| Owner::new(view.name, service)).collect()
+}
+
+/// Returns whether the app was taken down, and its jobs are gone.
+fn is_removed(view: AppView<'_>) -> bool {
+    let record = view.state.record.as_ref();
+    view.state.jobs.is_empty() && record.is_some_and(|old| old.value.state == AppState::Remove)
+}
