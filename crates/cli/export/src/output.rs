@@ -22,7 +22,7 @@ pub(crate) fn print(
     omissions: impl IntoIterator<Item = String>,
 ) -> Result<Exit> {
     let documents: Vec<_> = documents.iter().map(synod_yaml::to_yaml).collect();
-    terminal.print(documents.join("---\n").trim_end())?;
+    terminal.print(&documents.join("---\n"))?;
     for omission in omissions {
         terminal.error(&format!("not exported: {omission}"));
     }

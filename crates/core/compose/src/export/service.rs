@@ -33,7 +33,7 @@ impl ServiceExporter<'_> {
             ("health.live", service.health.live.is_some()),
             ("health.start", service.health.start.is_some()),
             ("reload", matches!(service.reload, Reload::Http { .. } | Reload::Signal(_))),
-            ("restart.ok_exit", service.restart.ok_exit.iter().any(|code| *code != 0)),
+            ("restart.ok_exit", service.kind == Kind::Task && service.restart.ok_exit != [0]),
             ("{retry,deadline,breaker,balance}", service.resilience != Resilience::default()),
         ]);
     }
