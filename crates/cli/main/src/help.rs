@@ -3,7 +3,7 @@
 use clap::Command;
 
 /// The commands by heading. The headings match `docs/reference/cli.md`.
-const GROUPS: [(&str, &[&str]); 9] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     ("Run apps", &["init", "check", "up", "down", "restart", "stop", "exec", "env", "image"]),
     ("Configure and release", &["config", "secret", "cert", "release", "rollback"]),
     (
@@ -13,6 +13,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Events and sagas", &["event", "subscription", "projection", "saga"]),
     ("Test", &["test", "rehearse", "lab"]),
     ("Run on several machines", &["cluster", "join", "node", "data", "access", "login", "logout"]),
+    ("Run on other platforms", &["kube", "export"]),
     ("Operate a cluster", &["server", "member", "snapshot", "migrate", "doctor"]),
     ("Use a PBFT store", &["keygen", "roster", "kv", "receipt", "evidence"]),
     ("Manage Synod itself", &["daemon", "explain", "completions", "man", "help"]),

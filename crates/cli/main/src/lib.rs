@@ -94,6 +94,10 @@ enum CliCommand {
     Rehearse(LazyArgs<rehearse::RehearseArgs>),
     /// Check a manifest without running anything
     Check(LazyArgs<check::CheckArgs>),
+    /// Install Synod in a namespace of Kubernetes
+    Kube(LazyArgs<synod_cli_kube::KubeArgs>),
+    /// Print an app for Kubernetes, Docker Compose or Swarm, to run without Synod
+    Export(LazyArgs<synod_cli_export::ExportArgs>),
     /// Read, change and roll back configurations
     Config(LazyArgs<config::ConfigArgs>),
     /// Set and rotate encrypted secrets
@@ -186,6 +190,7 @@ impl CliCommand {
                 | Self::Doctor(_)
                 | Self::Join(_)
                 | Self::Evidence(_)
+                | Self::Kube(_)
                 | Self::Kv(_)
                 | Self::Member(_)
                 | Self::Migrate(_)
@@ -242,6 +247,8 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Completions(args) => generate::completions(&args),
         CliCommand::Man(args) => generate::man(&session, &args),
         CliCommand::Check(args) => check::run(&session, &args),
+        CliCommand::Export(args) => synod_cli_export::run(&session, &args),
+        CliCommand::Kube(args) => synod_cli_kube::run(&session, &args, context),
         CliCommand::Explain(args) => explain::run(&session, &args),
         CliCommand::Exec(args) => exec::run(&session, &args),
         CliCommand::Env(args) => exec::run_env(&session, &args),

@@ -468,6 +468,14 @@ impl Agent {
     }
 }
 
+/// Keeps the record of a cluster's node that runs no agent. Returns only on an error.
+pub async fn report_liveness(options: AgentOptions) -> Result<(), Error> {
+    let lease = Arc::new(grant_lease(&options).await?);
+    let writer = AssignmentWatch::open(options.store, &options.node).await?.1.writer();
+    tokio::join!(lease.keep_alive(), register_node(options.node, true, lease.clone(), writer));
+    Ok(())
+}
+
 /// Retries in a cluster, whose nodes outlast the outages of its servers.
 async fn grant_lease(options: &AgentOptions) -> Result<NodeLease, synod_registry::Error> {
     loop {

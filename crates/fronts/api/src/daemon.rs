@@ -21,6 +21,10 @@ pub struct DaemonInfo {
     pub api_port: Option<u16>,
     /// The start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
+    /// The settings of the installation, if the daemon runs on Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<serde_json::Value>"))]
+    pub kubernetes: Option<synod_k8s::Installation>,
 }
 
 /// An object of the store that the gateway rejected.

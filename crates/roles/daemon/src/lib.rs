@@ -23,6 +23,8 @@ mod member_tracker;
 mod node_store;
 mod options;
 mod otlp_backend;
+pub mod pod;
+mod pod_ports;
 mod programs;
 mod public_settings;
 mod removal;
@@ -50,7 +52,7 @@ use crate::components::DaemonComponents;
 use crate::launch::{StartupReport, restart_file};
 use crate::standby::{Standby, is_outage};
 use crate::store_handle::StoreHandle;
-pub use options::DaemonOptions;
+pub use options::{DaemonOptions, PodEnvironment};
 pub use removal::is_node_listed;
 
 /// Runs the daemon until shutdown.

@@ -2,8 +2,10 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::net::IpAddr;
 
 use synod_alerts::AlertOptions;
+use synod_k8s::Installation;
 use synod_operation::{Failure, FailureKind};
 
 /// The settings of a daemon. `synod daemon run --help` documents their formats and defaults.
@@ -25,11 +27,20 @@ pub struct DaemonOptions {
     pub detached: bool,
     /// Start only if a crashed daemon left its restart file.
     pub successor: bool,
+    pub kubernetes: Option<PodEnvironment>,
+}
+
+/// Marks a daemon that runs in a Pod of `synod kube install`.
+#[derive(Clone, Debug)]
+pub struct PodEnvironment {
+    pub installation: Installation,
+    /// The unspecified address of the Pod's IP family.
+    pub listen: IpAddr,
 }
 
 impl DaemonOptions {
     /// Reads the settings that a daemon started by this process would inherit.
-    pub(crate) fn from_env() -> Result<Self, Failure> {
+    pub fn from_env() -> Result<Self, Failure> {
         let port = |name| env_var(name)?.map(|value| parse_port(name, &value)).transpose();
         Ok(Self {
             gateway_port: port("SYNOD_GATEWAY_PORT")?,

@@ -83,6 +83,11 @@ impl Standby<'_> {
     /// Stops the instances, and waits for a shutdown. A service manager would restart a daemon that
     /// exited.
     pub(crate) async fn run_removed(&self, node: &str, interrupts: &mut Interrupts) -> Result<()> {
+        if self.options.kubernetes.is_some() && node.starts_with(synod_k8s::names::GATEWAYS) {
+            anyhow::bail!(
+                "this gateway was removed from the cluster; its next container joins again"
+            );
+        }
         let stop = async {
             if let Err(error) = removal::stop_instances(self.data_dir).await {
                 tracing::error!("failed to stop the instances: {error:#}");
@@ -149,6 +154,7 @@ fn health(node: &str, started_ms: u64) -> DaemonHealth {
         gateway_listen: Vec::new(),
         api_port: None,
         started_ms,
+        kubernetes: None,
     };
     DaemonHealth { info, rejected: Vec::new(), confinement_error: None }
 }

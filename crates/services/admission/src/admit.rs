@@ -15,6 +15,7 @@ use synod_store::{
 };
 use synod_sys::clock::now_ms;
 
+use crate::pods::remove_predecessors;
 use crate::token::TokenRecord;
 use crate::{
     AdmissionError, NodeJoinRequest, NodeJoinResponse, NodeToken, ServerGrant, check_no_data,
@@ -41,7 +42,16 @@ impl NodeAdmission {
         request: NodeJoinRequest,
     ) -> Result<NodeJoinResponse, AdmissionError> {
         let token: NodeToken = request.token.parse()?;
-        let mut txn = self.prepare_redeem(&token).await?;
+        let mut labels = BTreeMap::new();
+        let mut txn = if token.is_for_pods(&self.control).await? {
+            remove_predecessors(self.control.store(), &*self.cluster, token.role, &request).await?;
+            if token.role == NodeRole::Worker {
+                labels.insert(NodeRecord::GATEWAY.to_owned(), "true".to_owned());
+            }
+            Txn::new(Vec::new())
+        } else {
+            self.prepare_redeem(&token).await?
+        };
         let store = &**self.control.store();
         let nodes = list_nodes(store).await?;
         check_node(&request.name, &request.address, &nodes)?;
@@ -58,7 +68,7 @@ impl NodeAdmission {
             id: synod_base::hex(&random::<8>()?),
             role: token.role,
             address: request.address,
-            labels: BTreeMap::new(),
+            labels,
             scheduling: Scheduling::Active,
             joined_ms: now_ms(),
         };

@@ -4,6 +4,7 @@ mod admit;
 mod authority;
 mod error;
 mod message;
+mod pods;
 mod records;
 mod root_keys;
 mod token;

@@ -44,6 +44,15 @@ impl VersionedRecord for TokenRecord {
 }
 
 impl NodeToken {
+    /// Creates a token that the servers do not know yet.
+    pub fn new(
+        role: NodeRole,
+        ca_digest: Sha256Digest,
+        servers: Vec<String>,
+    ) -> Result<Self, AdmissionError> {
+        Ok(Self { role, ca_digest, servers, secret: random()? })
+    }
+
     /// Creates and stores a token, and deletes expired ones.
     pub async fn create(
         control: &ControlKeyspace,
@@ -57,7 +66,7 @@ impl NodeToken {
             return Err(AdmissionError::NoCluster);
         }
         let ca_digest = load_ca(secrets).await?.digest();
-        let token = Self { role, ca_digest, servers, secret: random()? };
+        let token = Self::new(role, ca_digest, servers)?;
         let keyspace = control.id().await?;
         let stored = list(store, keyspace, &[KeyRange::prefix(KEY_PREFIX)]).await?;
         let expired = stored.kvs.iter().filter(|kv| {
@@ -75,7 +84,11 @@ impl NodeToken {
     /// Returns the key in the keyspace `control`. The hash covers the role, so that editing a
     /// worker's token does not yield a server's.
     pub(crate) fn key(&self) -> String {
-        format!("{KEY_PREFIX}{}", synod_base::hex(&sha256(self.to_string().as_bytes())))
+        format!("{KEY_PREFIX}{}", self.digest())
+    }
+
+    pub(crate) fn digest(&self) -> String {
+        synod_base::hex(&sha256(self.to_string().as_bytes()))
     }
 
     fn parse(text: &str) -> Option<Self> {

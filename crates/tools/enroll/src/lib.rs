@@ -3,6 +3,7 @@
 pub mod init;
 pub mod join;
 mod node_store;
+pub mod pod;
 pub mod reload;
 mod rename;
 mod server_list;

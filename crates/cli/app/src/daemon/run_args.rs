@@ -101,6 +101,7 @@ impl From<RunArgs> for DaemonOptions {
             },
             detached: args.detached,
             successor: args.successor,
+            kubernetes: None,
         }
     }
 }

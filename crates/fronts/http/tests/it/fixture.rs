@@ -77,6 +77,7 @@ impl ApiFixture {
         let secrets = SecretStore::new(control.clone(), dir.path());
         let deps = AdminDependencies {
             kube: None,
+            kube_metrics: None,
             cluster_view: None,
             certificates: Certificates::new(control.clone(), secrets.clone(), Default::default()),
             deployer: Deployer::new(control, secrets),

@@ -187,6 +187,7 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     let version = env!("CARGO_PKG_VERSION");
     let api_deps = synod_http::AdminDependencies {
         kube: kube.as_ref().map(|server| server.client.clone()),
+        kube_metrics: kube.as_ref().map(|server| server.metrics.clone()),
         store: Arc::clone(store),
         cluster: ClusterApi::new(Arc::clone(&store_handle.cluster), version)
             .with_health_check(member_health_callback(store_handle)),

@@ -54,6 +54,7 @@ impl NodeComponents {
             gateway_listen: data_plane.public_listeners().to_vec(),
             api_port: None,
             started_ms: now_ms(),
+            kubernetes: options.kubernetes.as_ref().map(|pod| pod.installation.clone()),
         };
         let environments = EnvironmentStore::new(data_dir.path());
         Ok(Self {
@@ -65,7 +66,8 @@ impl NodeComponents {
         })
     }
 
-    /// Starts the agent, and returns the listener at its instances' `$SYNOD_URL`.
+    /// Starts the agent, and returns the listener at its instances' `$SYNOD_URL`. A Pod only reports
+    /// that it is live.
     pub(super) async fn start_agent(
         &self,
         context: &StartContext<'_>,
@@ -84,6 +86,11 @@ impl NodeComponents {
             AgentOptions::new(name, data_dir.path(), cache, progress, context.agent_tasks.child());
         agent_options.gateway_port = Some(self.data_plane.port());
         agent_options.servers = store_handle.peers.is_some().then_some(store);
+        if context.options.kubernetes.is_some() {
+            let liveness = synod_agent::report_liveness(agent_options);
+            context.agent_tasks.spawn(TaskKind::long_running("node-liveness"), liveness);
+            return Ok(app_server);
+        }
         agent_options.probes = context.probes.clone();
         agent_options.tokens = Some(app_server.tokens().clone());
         agent_options.programs = crate::programs::source(data_dir, store_handle, values.clone());
