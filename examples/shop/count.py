@@ -3,7 +3,8 @@
     synod test examples/shop/app.toml -- python3 examples/shop/count.py --kill
 
 Some cards are refused, some parcels can't be sent, and with --kill the shop's processes are killed meanwhile. Exits
-with 0 if each order is paid and shipped, or neither, and with 1 if not.
+with 0 if each order is paid and shipped, or neither, and with 1 if not. With --until FILE, it orders until that
+file exists.
 """
 
 import collections
@@ -52,6 +53,15 @@ def buy(number):
             return order
 
 
+def buy_until(path):
+    """Returns the orders of a few buyers, who leave CPU time to recover from faults."""
+    orders = []
+    with ThreadPoolExecutor(4) as pool:
+        while not path.exists():
+            orders += pool.map(buy, range(16))
+    return orders
+
+
 def kill(service):
     """Kills the processes of one of the services that ask the same Synod as this one."""
     told = {f"SYNOD_SERVICE={service}", f"SYNOD_URL={SYNOD}"}
@@ -87,8 +97,11 @@ def main():
 
     if "--kill" in sys.argv:
         threading.Thread(target=kill_some).start()
-    with ThreadPoolExecutor(BUYERS) as pool:
-        orders = list(pool.map(buy, range(ORDERS)))
+    if "--until" in sys.argv:
+        orders = buy_until(Path(sys.argv[sys.argv.index("--until") + 1]))
+    else:
+        with ThreadPoolExecutor(BUYERS) as pool:
+            orders = list(pool.map(buy, range(ORDERS)))
     done.set()
 
     paid, sent = collections.Counter(), collections.Counter()

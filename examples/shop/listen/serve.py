@@ -34,4 +34,4 @@ def serve(answer=None, take=None):
         def log_message(self, *_):
             pass
 
-    HTTPServer(("127.0.0.1", int(environ["PORT"])), Handler).serve_forever()
+    HTTPServer((environ.get("LISTEN_HOST", "127.0.0.1"), int(environ["PORT"])), Handler).serve_forever()

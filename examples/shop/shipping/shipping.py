@@ -62,4 +62,4 @@ class Server(ThreadingHTTPServer):
     request_queue_size = 128
 
 
-Server(("127.0.0.1", int(environ["PORT"])), Handler).serve_forever()
+Server((environ.get("LISTEN_HOST", "127.0.0.1"), int(environ["PORT"])), Handler).serve_forever()

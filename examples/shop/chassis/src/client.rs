@@ -66,9 +66,9 @@ impl JsonClient {
         let invalid_url = || io::Error::other(format!("{url:?} is not the http:// URL of a peer"));
         let uri: Uri = url.parse().map_err(|_| invalid_url())?;
         let is_http = uri.scheme_str() == Some("http");
-        let authority = uri.authority().filter(|_| is_http).ok_or_else(invalid_url)?.to_string();
+        let host = uri.host().filter(|_| is_http).ok_or_else(invalid_url)?;
         Ok(Self {
-            authority,
+            authority: format!("{host}:{}", uri.port_u16().unwrap_or(80)),
             base_path: uri.path().trim_end_matches('/').into(),
             token: None,
             idempotency_key: None,

@@ -1,7 +1,6 @@
 //! The HTTP server, with request logging and graceful shutdown.
 
 use std::io;
-use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -16,8 +15,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{log, trace};
 
-/// Serves `router` and `GET /healthz` on the port in `PORT`. On SIGTERM or SIGINT, stops accepting
-/// connections, finishes the requests in flight, and returns.
+/// Serves `router` and `GET /healthz` on the port in `PORT`, at `LISTEN_HOST` or on loopback. On
+/// SIGTERM or SIGINT, stops accepting connections, finishes the requests in flight, and returns.
 ///
 /// # Errors
 /// Fails if `PORT` is missing or invalid, or the port is already in use.
@@ -36,7 +35,8 @@ pub async fn serve(router: Router) -> io::Result<()> {
         log::info("draining", json!({}));
     };
 
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+    let host = std::env::var("LISTEN_HOST").unwrap_or_else(|_| "127.0.0.1".into());
+    let listener = TcpListener::bind((host, port)).await;
     let listener = listener.map_err(|error| io::Error::other(format!("port {port}: {error}")))?;
     log::info("listening", json!({ "address": listener.local_addr()?.to_string() }));
     // The health route comes after the logging layer, so that probes do not fill the log.
