@@ -69,9 +69,15 @@ pub struct EnvArgs {
 
 pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
     let program = &args.command[0];
-    if let Some(instance) = block_on(remote::locate(session, &args.service, args.node.as_deref()))?
-    {
-        return block_on(remote::run(session, instance, program, &args.command[1..]));
+    // A connection to Kubernetes lasts only as long as its runtime.
+    let remote_exit = block_on(async {
+        match remote::locate(session, &args.service, args.node.as_deref()).await? {
+            Some(it) => remote::run(session, it, program, &args.command[1..]).await.map(Some),
+            None => Ok(None),
+        }
+    })?;
+    if let Some(exit) = remote_exit {
+        return Ok(exit);
     }
     let mut command = service_command(session, &args.service, program)?;
     command.args(&args.command[1..]);
@@ -88,8 +94,13 @@ pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
 }
 
 pub fn run_env(session: &CliSession, args: &EnvArgs) -> Result<Exit> {
-    let variables = match block_on(remote::locate(session, &args.service, args.node.as_deref()))? {
-        Some(it) => block_on(session.data_dir.client().instance_variables(&it.node, &it.target))?,
+    let remote_variables = block_on(async {
+        let instance = remote::locate(session, &args.service, args.node.as_deref()).await?;
+        let Some(it) = instance else { return Ok(None) };
+        session.data_dir.client().instance_variables(&it.node, &it.target).await.map(Some)
+    })?;
+    let variables = match remote_variables {
+        Some(variables) => variables,
         None => {
             load_from_instance(session, &args.service, instance_variables, last_instance_variables)?
         }
