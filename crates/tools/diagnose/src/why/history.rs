@@ -73,7 +73,7 @@ impl AppHistory {
         let changes = changes.filter(|event| event.is_about(&service.summary.service));
         let changed_ms = changes.map(|event| event.at_us / 1000).max().unwrap_or_default();
         service.recent_since_ms = service.recent_since_ms.max(changed_ms);
-        if exited_silently(service, lines, changed_ms) {
+        if pod_exit_ms(service).is_none() && exited_silently(service, lines, changed_ms) {
             service.failure_output.clear();
         }
         service.survived_lines = survived_lines(service, lines).unwrap_or_default();
@@ -116,6 +116,15 @@ fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -
         || last.text.starts_with(&slot) && earlier_crashes.iter().any(crashed_after_output)
 }
 
+/// Returns the time of a Pod's last exit, which the timeline may record seconds later.
+fn pod_exit_ms(service: &ServiceFacts) -> Option<u64> {
+    let exits = service.instances.iter().filter_map(|(instance, status)| {
+        let status = status.as_ref().filter(|status| status.pod.is_some())?;
+        status.exit.as_ref().or(instance.previous_exit.as_ref())
+    });
+    exits.map(|exit| exit.at_ms).max()
+}
+
 fn last_line_of_ended_run<'a>(service: &ServiceFacts, lines: &'a [LogLine]) -> Option<&'a LogLine> {
     let is_running = |id: &str| {
         let mut statuses = service.instances.iter().filter_map(|(_, status)| status.as_ref());
@@ -127,7 +136,8 @@ fn last_line_of_ended_run<'a>(service: &ServiceFacts, lines: &'a [LogLine]) -> O
 /// Counts the lines of `failure_output` that were printed long before the run's exit.
 fn survived_lines(service: &ServiceFacts, lines: &[LogLine]) -> Option<usize> {
     let instance = &last_line_of_ended_run(service, lines)?.instance;
-    let since_ms = service.crashes.last()?.at_ms.saturating_sub(SURVIVED_MS);
+    let exit_ms = pod_exit_ms(service).or_else(|| Some(service.crashes.last()?.at_ms))?;
+    let since_ms = exit_ms.saturating_sub(SURVIVED_MS);
     let last =
         lines.iter().filter(|line| line.instance == *instance && line.at_us / 1000 >= since_ms);
     Some(service.failure_output.len().saturating_sub(last.count()))
