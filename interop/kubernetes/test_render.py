@@ -22,7 +22,8 @@ env = { KEY = "${secret.key}", DSN = "db://${secret.key}@${instance.id}", TEXT =
 volumes = [{ target = "/scratch", tmpfs = "8MiB" }, { target = "/etc/motd", file = "index.html" }]
 hosts = { a = "192.0.2.1", b = "192.0.2.1" }
 read_only = true
-health = { ready = "http:/", live = "tcp", start = "exec:test $(echo 1) = 1" }
+health.ready = { check = "http:/", timeout = "20s" }
+health.start = { check = "exec:test $(echo 1) = 1", timeout = "20s" }
 
 [service.db]
 image = "IMAGE"
@@ -30,13 +31,12 @@ user = "1000:1000"
 run = ["sh", "-c", "echo ${instance.slot} >> $SYNOD_DATA/log && touch /named/x && exec httpd -f -p 9000 -h $SYNOD_DATA"]
 data = "db"
 volumes.named = "/named"
-health.ready = "exec:test -e /named/x"
 
 [service.fetch]
 kind = "task"
 image = "IMAGE"
 user = "1000:1000"
-run = ["sh", "-c", "until wget -T 2 -qO- $WEB_URL http://www http://db:9000/log; do sleep 1; done; echo slot $SYNOD_SLOT"]
+run = ["sh", "-c", "until timeout 10 wget -qO- $WEB_URL http://www http://db:9000/log; do sleep 1; done; echo slot $SYNOD_SLOT"]
 """.replace("IMAGE", WEB)
 
 REST = """
@@ -46,8 +46,8 @@ build.inline = "FROM scratch"
 user = "1000"
 hostname = "agent"
 ports = { rpc = { proto = "grpc" }, raw = { port = 9000, proto = "tcp", publish = "0.0.0.0:9000" } }
-health.ready = "grpc"
-resources = { memory = "100MB", cpu = 0.25 }
+health = { ready = "grpc", live = "tcp" }
+resources = { memory = "100MiB", cpu = 0.25 }
 place.require = ["gpu", "zone=a", "disk!=slow"]
 shm_size = "1GiB"
 
