@@ -1,5 +1,6 @@
 //! Writes one object without touching those of other owners.
 
+use http::Method;
 use serde_json::Value;
 use synod_k8s::{ObjectKind, names};
 use synod_kube::{KubeClient, KubeError, WriteMode};
@@ -30,6 +31,7 @@ pub(crate) async fn apply_object(
             check_owner(desired, &existing)?;
             update(kube, desired, &existing, mode).await
         }
+        None if *kind == ObjectKind::PersistentVolumeClaim => create(kube, desired, mode).await,
         None => kube.apply(*kind, &desired.body, mode).await.map(drop),
     };
     result.map_err(|error| match error {
@@ -38,6 +40,13 @@ pub(crate) async fn apply_object(
         }
         error => error.into(),
     })
+}
+
+/// Creates an object without the right to patch it.
+async fn create(kube: &KubeClient, new: &DesiredObject, mode: WriteMode) -> Result<(), KubeError> {
+    let query = (mode == WriteMode::DryRun).then_some(("dryRun", "All"));
+    let path = kube.collection_path(new.id.0);
+    kube.request(Method::POST, &path, query.as_slice(), Some(&new.body)).await.map(drop)
 }
 
 fn check_owner(desired: &DesiredObject, existing: &Value) -> Result<(), CheckError> {

@@ -18,6 +18,8 @@ use crate::slots::assign_slots;
 
 /// The time after which a rejection fails `up`. A shorter one may be about the previous version.
 const REJECTION_GRACE_MS: u64 = 5000;
+/// Covers the rounding of start times to seconds, and the delay with which a kubelet reports an exit.
+const UNPROVEN_MS: u64 = 4000;
 
 pub(crate) struct PodMirror<'a> {
     pub(crate) job: &'a Job,
@@ -141,6 +143,7 @@ impl<'a> PodMirror<'a> {
         };
         let ready = phase == Phase::Running
             && pod.state == PodState::Ready
+            && (old.is_some_and(|old| old.ready) || !self.is_unproven(pod))
             && self.job.spec.kind == synod_spec::Kind::Service;
         let mut status = InstanceStatus {
             ready,
@@ -163,6 +166,13 @@ impl<'a> PodMirror<'a> {
             _ => {}
         }
         status
+    }
+
+    /// Kubernetes reports a container without a probe as ready, even if it exits at once.
+    fn is_unproven(&self, pod: &Pod) -> bool {
+        self.job.spec.health.ready.is_none()
+            && pod.stamp.ports.is_empty()
+            && pod.started_ms.is_some_and(|at_ms| at_ms.abs_diff(self.now_ms) < UNPROVEN_MS)
     }
 
     fn fill_empty_slots(&self, reports: &mut Vec<InstanceReport>) {

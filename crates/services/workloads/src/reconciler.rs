@@ -12,7 +12,7 @@ use synod_controller::{Epoch, LoopCandidate, RoundError};
 use synod_jobs::{AppState, ControlLoopOptions, keys};
 use synod_k8s::{Installation, render_routes};
 use synod_kube::{KubeClient, WatchEvent};
-use synod_placement::JobState;
+use synod_placement::{JobState, Phase};
 use synod_secrets::SecretStore;
 use synod_store::{BoxFuture, Error as StoreError, Op, Revision, Store};
 use tokio::time::MissedTickBehavior;
@@ -139,8 +139,14 @@ impl<'a> Reconciler<'a> {
         dirty.extend(failed.map(|owner| owner.app.clone()));
         self.rendered
             .retain(|owner, old| old.objects.is_ok() && jobs.apps.contains_key(&owner.app));
-        // A held instance has no status.
-        let waiting = jobs.apps.iter().filter(|(_, app)| app.instances.len() != app.statuses.len());
+        // Time can change a held instance, which has no status, and one that is not ready yet.
+        let waiting = jobs.apps.iter().filter(|(_, app)| {
+            app.instances.len() != app.statuses.len()
+                || app
+                    .statuses
+                    .values()
+                    .any(|status| status.phase == Phase::Running && !status.ready)
+        });
         dirty.extend(waiting.map(|(name, _)| name.clone()));
     }
 

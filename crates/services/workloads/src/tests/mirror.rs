@@ -70,6 +70,15 @@ fn registration_follows_readiness_and_termination() {
 }
 
 #[test]
+fn worker_without_probe_is_not_ready_at_once() {
+    let pods = [Pod { started_ms: Some(1), ..ready("a", "new") }];
+    let mut worker = Mirrored::new("");
+    assert_eq!(worker.update(&pods).state, ServiceState::Starting);
+    worker.now_ms += 4000;
+    assert_eq!(worker.update(&pods).state, ServiceState::Ready);
+}
+
+#[test]
 fn counts_stay_right_whichever_pod_is_deleted() {
     for survivor in ["a", "b"] {
         let mut web = Mirrored::new("instances = 2");
