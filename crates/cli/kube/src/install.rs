@@ -44,6 +44,10 @@ pub(crate) struct InstallArgs {
     #[arg(long, value_name = "TYPE", value_parser = ["LoadBalancer", "NodePort", "ClusterIP"])]
     service_type: Option<String>,
 
+    /// Each server's CPU request, in thousandths of a core [default: 100]
+    #[arg(long, value_name = "N")]
+    cpu_millis: Option<u32>,
+
     /// The size of each server's volume [default: 10Gi]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     storage: Option<String>,
@@ -86,6 +90,7 @@ impl InstallArgs {
         settings.servers = self.servers.unwrap_or(settings.servers);
         settings.gateways = self.gateways.unwrap_or(settings.gateways);
         settings.storage = self.storage.clone().unwrap_or(settings.storage);
+        settings.cpu_millis = self.cpu_millis.unwrap_or(settings.cpu_millis);
         settings.uid = self.uid.unwrap_or(settings.uid);
         let apps = &mut settings.installation;
         for (saved, given) in [

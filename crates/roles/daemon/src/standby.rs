@@ -83,11 +83,11 @@ impl Standby<'_> {
     /// Stops the instances, and waits for a shutdown. A service manager would restart a daemon that
     /// exited.
     pub(crate) async fn run_removed(&self, node: &str, interrupts: &mut Interrupts) -> Result<()> {
-        if self.options.kubernetes.is_some() && node.starts_with(synod_k8s::names::GATEWAYS) {
-            anyhow::bail!(
-                "this gateway was removed from the cluster; its next container joins again"
-            );
-        }
+        anyhow::ensure!(
+            self.options.kubernetes.is_none(),
+            "{node} was removed from the cluster; a gateway joins again by itself, and a server \
+             after its volume claim and its Pod are deleted"
+        );
         let stop = async {
             if let Err(error) = removal::stop_instances(self.data_dir).await {
                 tracing::error!("failed to stop the instances: {error:#}");
@@ -132,7 +132,10 @@ impl Standby<'_> {
 /// Returns whether a start failed because the servers are unreachable or have no quorum.
 pub(crate) fn is_outage(error: &anyhow::Error) -> bool {
     use synod_store::Error::{Busy, Unknown, Unreachable};
-    let cause = error.chain().find_map(|cause| cause.downcast_ref());
+    let cause = error.chain().find_map(|cause| match cause.downcast_ref() {
+        Some(synod_secrets::SecretError::Store(error)) => Some(error),
+        _ => cause.downcast_ref(),
+    });
     matches!(cause, Some(Busy | Unknown { .. } | Unreachable { .. }))
         || kind_of(error) == FailureKind::Unreachable
 }

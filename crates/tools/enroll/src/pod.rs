@@ -81,7 +81,11 @@ impl PodNode {
             Some(secret) => {
                 let token = tokens::read(&secret, NodeRole::Server);
                 let token = token.context("no backup has been restored into server 0 yet")?;
-                return self.join(data_dir, &token).await.context(
+                let joined = self.join(data_dir, &token).await;
+                if !is_first {
+                    return joined;
+                }
+                return joined.context(
                     "this volume is empty, and the cluster exists already; if most servers have \
                      lost their volumes, restore a backup",
                 );

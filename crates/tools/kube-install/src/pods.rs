@@ -33,7 +33,8 @@ pub(crate) fn server(settings: &InstallSettings) -> Value {
     push(&mut container["volumeMounts"], json!({"name": "settings", "mountPath": "/etc/synod"}));
     container["envFrom"] = json!([{"secretRef": {"name": SETTINGS, "optional": true}}]);
     container["readinessProbe"]["tcpSocket"] = json!({"port": names::READINESS_PORT});
-    container["resources"] = json!({"requests": {"cpu": "50m", "memory": "192Mi"}});
+    let cpu = format!("{}m", settings.cpu_millis);
+    container["resources"] = json!({"requests": {"cpu": cpu, "memory": "192Mi"}});
     pod
 }
 

@@ -128,13 +128,17 @@ fn problem(pod: &Value) -> Option<String> {
 async fn details(kube: &KubeClient, workload: &str, pods: &[Value]) -> Vec<String> {
     let mut lines = Vec::new();
     for name in pods.iter().filter(|pod| problem(pod).is_none()).map(|pod| metadata(pod, "name")) {
+        lines.push(format!("{name} is still starting"));
         let options = PodLogOptions { tail: Some(3), ..PodLogOptions::default() };
         let Ok(mut log) = kube.pod_log(name, options).await else { continue };
         while let Ok(Some(line)) = log.next_line().await {
             lines.push(format!("{name}: {}", String::from_utf8_lossy(&line.text)));
         }
     }
-    let query = [("fieldSelector", "type=Warning,reason!=Unhealthy")];
+    let query = [(
+        "fieldSelector",
+        "type=Warning,reason!=Unhealthy,reason!=FailedScheduling,reason!=BackOff",
+    )];
     let events = kube.list(ObjectKind::Event, &query).await.unwrap_or_default();
     let events = events.iter().filter(|event| metadata(event, "name").contains(workload));
     let latest = events.max_by_key(|event| event["lastTimestamp"].as_str());

@@ -28,6 +28,8 @@ pub struct InstallSettings {
     pub image: String,
     pub servers: u16,
     pub gateways: u16,
+    /// Each server's CPU request, in thousandths of a core.
+    pub cpu_millis: u32,
     /// The size of each server's volume.
     pub storage: String,
     /// The user and group of Synod's Pods.
@@ -47,6 +49,7 @@ impl Default for InstallSettings {
             image: String::new(),
             servers: 1,
             gateways: 2,
+            cpu_millis: 100,
             storage: "10Gi".into(),
             uid: 65532,
             installation: Installation::default(),
