@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use crate::latency::diagnose_latency;
-use crate::pods::api_server_cause;
+use crate::pods::{API_UNAVAILABLE, api_server_cause};
 use crate::request_failure::RequestFailure;
 use crate::root_cause::RootCause;
 use crate::rules::DISK_FULL;
@@ -81,7 +81,8 @@ pub(crate) fn failure_cause(
         RequestFailure::new(tree, failed, facts);
     let failed = format!("{subject} failed in {app}/{service}");
     let upstream = unreachable.and_then(|unreachable| {
-        diagnose_services(facts, Some(unreachable.name())).into_iter().next()
+        let causes = diagnose_services(facts, Some(unreachable.name()));
+        causes.into_iter().find(|cause| cause.rule != API_UNAVAILABLE)
     });
     if let Some(upstream) = upstream {
         reasons.extend(upstream.reasons);

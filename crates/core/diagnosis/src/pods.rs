@@ -7,6 +7,8 @@ use crate::root_cause::RootCause;
 use crate::walk::out_of_memory;
 use crate::{Cause, Reason, ServiceFacts, SystemFacts};
 
+pub(crate) const API_UNAVAILABLE: &str = "kubernetes-unavailable";
+
 const IMAGE: &[&str] =
     &["ErrImageNeverPull", "ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
 const NUMERIC_USER: &str = "set `user` to a number other than 0, such as \"1000\", and add no \
@@ -140,8 +142,10 @@ pub(crate) fn api_server_cause(error: &str) -> Cause {
     Cause {
         app: None,
         service: None,
-        rule: "kubernetes-unavailable",
-        problem: "Synod cannot read its Pods, so changes wait and statuses may be outdated".into(),
+        rule: API_UNAVAILABLE,
+        problem:
+            "Synod cannot read its Pods, so their logs are missing and statuses may be outdated"
+                .into(),
         reasons: vec![Reason::new(error, "synod doctor")],
         remedy: "check that the servers can reach Kubernetes' API server; if it refuses them, \
              `synod kube install` restores their Role"

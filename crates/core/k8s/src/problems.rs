@@ -47,6 +47,7 @@ impl ProblemFinder {
             ["kind", "name", "uid", "namespace"].map(|key| text(&event["involvedObject"][key]));
         let at = text(&event["lastTimestamp"]).max(text(&event["eventTime"]));
         let (reason, message) = (text(&event["reason"]), text(&event["message"]));
+        let message = message.replace("(combined from similar events): ", "");
         let object = format!("{}/{name}", kind.to_lowercase());
         if reason == "FailedCreate" {
             let suffixed = name.rsplit_once('-').filter(|_| kind == "ReplicaSet" || kind == "Job");
