@@ -2,6 +2,7 @@
 
 mod display_events;
 mod failure_logs;
+mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use synod_term::Terminal;
 use crate::needs::transitive_needs;
 use crate::view::{LiveDisplay, PendingServices, gateway_addresses, remote_url_hint};
 use display_events::{DisplayEvent, DisplayEvents};
+use outage::OutagePolicy;
 
 /// The maximum number of pending services listed in a message.
 const LISTED_MAX: usize = 20;
@@ -35,11 +37,7 @@ const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(3);
 /// The delay before a start prints its pending services.
 const START_NOTICE_DELAY: Duration = Duration::from_secs(5);
 
-/// The time to wait for a new daemon after the current one exits.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitOutcome {
@@ -152,11 +150,11 @@ impl AppWatcher {
             return Err(error);
         }
         self.display.clear();
-        let (app, wait) = (self.app.clone(), humantime::format_duration(RECONNECT_TIMEOUT));
-        self.terminal.info(&format!(
-            "the daemon has exited, and {app} keeps running; waiting {wait} for a new daemon, \
-             which `synod up` starts"
-        ));
+        let outage = match self.client.kube_location() {
+            Some(_) => OutagePolicy::kubernetes(&self.app),
+            None => OutagePolicy::daemon(&self.app),
+        };
+        self.terminal.info(&outage.lost);
         let reopened = async {
             loop {
                 match tokio::time::timeout(RESPONSE_TIMEOUT, self.reopen()).await {
@@ -164,24 +162,25 @@ impl AppWatcher {
                     Ok(reopened) => return reopened,
                     Err(_) => {}
                 }
-                tokio::time::sleep(RECONNECT_INTERVAL).await;
+                tokio::time::sleep(outage.interval).await;
             }
         };
         let reopened = tokio::select! {
             biased;
             () = interrupts.next() => return Ok(Some(WaitOutcome::Interrupted)),
             reopened = reopened => reopened,
-            () = tokio::time::sleep(RECONNECT_TIMEOUT) => {
+            () = tokio::time::sleep(outage.timeout) => {
                 let message = format!(
-                    "no daemon started within {wait}; {app} keeps running: `synod up` shows it \
-                     again, and `synod down` stops it [SYN-0005]"
+                    "{}; {} keeps running: `synod up` shows it again, and `synod down` stops it \
+                     [SYN-0005]",
+                    outage.expired, self.app
                 );
                 return Err(Failure::new(FailureKind::Unreachable, message).into());
             }
         };
         match reopened {
             Ok(()) => {
-                self.terminal.info(&format!("a new daemon has adopted {app}"));
+                self.terminal.info(&outage.restored);
                 Ok(None)
             }
             Err(error) if kind_of(&error) == FailureKind::NotFound => Ok(Some(self.report_gone())),

@@ -117,6 +117,9 @@ impl RemoteCluster {
         let failure = |error: io::Error| {
             Failure::gone(match tls_error(&error) {
                 Some(reason) => format!("{address} is not a server of this cluster ({reason})"),
+                None if self.tunnel.is_some() && error.kind() == io::ErrorKind::UnexpectedEof => {
+                    format!("the Pod {address} does not listen; see its `kubectl logs`")
+                }
                 None => format!("cannot connect to {address} ({error})"),
             })
         };

@@ -4,12 +4,14 @@ use synod_http_client::ByteStream;
 use synod_k8s::{ObjectKind, names};
 use synod_kube::{KubeClient, KubeError, KubeLocation};
 use synod_operation::{Failure, FailureKind};
-use tokio::sync::OnceCell;
+use tokio::runtime;
+use tokio::sync::Mutex;
 
 pub(crate) struct KubeTunnel {
     pub(crate) location: KubeLocation,
-    /// Shared by all connections, so that a credential plugin runs only once.
-    client: OnceCell<KubeClient>,
+    /// Shared by all connections, which avoids repeated runs of a credential plugin. It works only
+    /// on the runtime that created it.
+    client: Mutex<Option<(runtime::Id, KubeClient)>>,
 }
 
 impl std::fmt::Debug for KubeTunnel {
@@ -20,12 +22,17 @@ impl std::fmt::Debug for KubeTunnel {
 
 impl KubeTunnel {
     pub(crate) fn new(location: KubeLocation) -> Self {
-        Self { location, client: OnceCell::new() }
+        Self { location, client: Mutex::default() }
     }
 
-    async fn client(&self) -> Result<&KubeClient, Failure> {
-        let client = self.client.get_or_try_init(|| self.location.connect()).await;
-        client.map_err(|error| self.failure(&error))
+    async fn client(&self) -> Result<KubeClient, Failure> {
+        let (mut cached, runtime) = (self.client.lock().await, runtime::Handle::current().id());
+        if let Some((_, client)) = cached.as_ref().filter(|(owner, _)| *owner == runtime) {
+            return Ok(client.clone());
+        }
+        let client = self.location.connect().await.map_err(|error| self.failure(&error))?;
+        *cached = Some((runtime, client.clone()));
+        Ok(client)
     }
 
     /// Returns the names of the servers' Pods.
