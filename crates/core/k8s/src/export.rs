@@ -99,10 +99,10 @@ fn replace_caller_variables(service: &mut Service, omit: &mut impl FnMut(&str, &
     for segment in service.segments() {
         match segment {
             TemplateSegment::Env { default: None, .. } => {
-                omit("run", &format!("{segment} is empty; use [vars] and --var"))
+                omit("run", &format!("{segment} is empty; use [vars] and --var"));
             }
             TemplateSegment::Env { name, .. } => {
-                omit("env", &format!("${{env.{name}}} has its default; use [vars] and --var"))
+                omit("env", &format!("${{env.{name}}} has its default; use [vars] and --var"));
             }
             _ => {}
         }
