@@ -153,11 +153,10 @@ class Moving(KubeCase):
             restored = self.snapshot("restore", "--data-only", "-", stdin=backup.read_bytes())
             self.assertEqual(restored.returncode, 0, restored.stderr)
             installed.result()
-        self.assertIn("opened", self.cli("event", "ls", "--app", "bank"))
+        self.kubectl("exec", "synod-server-0", "--", "synod", "event", "publish", "paid", "--app", "bank")
 
         backup.write_bytes(self.snapshot("save", "--with-key", "-").stdout)
         self.assertIn("add --data-only", self.local("second", "snapshot", "restore", "backup", status=2))
         self.local("second", "snapshot", "restore", "--data-only", "backup")
         self.start_locally("second")
-        self.local("second", "event", "publish", "paid")
         self.assertRegex(self.local("second", "event", "ls"), "(?s)opened.*paid")

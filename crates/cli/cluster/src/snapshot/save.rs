@@ -17,7 +17,7 @@ use synod_operation::{Failure, FailureKind, kind_of};
 use synod_secrets::RootKeyScanner;
 use synod_term::Exit;
 
-use super::{blobs, keys};
+use super::{blobs, data_only, keys};
 
 /// The parts of a backup besides the snapshot.
 #[derive(Clone, Copy, Default)]
@@ -50,7 +50,9 @@ pub(super) async fn run(
     };
     session.terminal.info(&format!("saved {bytes} bytes {destination}"));
     let volumes = session.data_dir.path().join("volumes");
-    if extras.server.is_some() {
+    if data_only::is_pod(session.data_dir.path()) {
+        session.terminal.info("it holds no services' volumes; back those up separately");
+    } else if extras.server.is_some() {
         session.terminal.info("it holds no services' data; back that up with `synod data export`");
     } else if volumes.read_dir().is_ok_and(|mut apps| apps.next().is_some()) {
         let volumes = volumes.display();
