@@ -19,7 +19,7 @@ use synod_task::Tasks;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Finds an instance's Pod in the store, and reads the rest from the API server.
 #[derive(Clone)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -18,11 +19,13 @@ use tokio::io::AsyncRead;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 
-use super::{PodView, RESPONSE_TIMEOUT, instances_by_pod, with_timeout};
+use super::{PodView, instances_by_pod, with_timeout};
 use crate::exec::{EXEC_TASK, switch_protocols};
 use crate::{ExecFrame, ExecStart, ExecTarget, INPUT_WINDOW, describe_spawn_error};
 
 const ENVIRONMENT_BYTES_MAX: usize = 4 << 20;
+/// A busy node takes seconds to start a command.
+const ENVIRONMENT_TIMEOUT: Duration = Duration::from_secs(25);
 
 impl PodView {
     async fn exec(
@@ -55,12 +58,15 @@ pub(super) async fn variables(
     let command = view.exec(&target, &["cat", "/proc/self/environ"], false).await;
     let (mut command, mut bytes) = (command.map_err(not_found)?, Vec::new());
     loop {
-        match timeout(RESPONSE_TIMEOUT, command.output.next()).await.ok().flatten() {
+        match timeout(ENVIRONMENT_TIMEOUT, command.output.next()).await.ok().flatten() {
             Some(PodOutput::Stdout(more)) if bytes.len() < ENVIRONMENT_BYTES_MAX => {
                 bytes.extend(more)
             }
             Some(PodOutput::Exit(Ok(0))) => break,
-            _ => {
+            None => {
+                return Err(Problem::new(ProblemKind::NodeUnreachable, "the Pod did not respond"));
+            }
+            Some(_) => {
                 return Err(not_found(format!(
                     "`cat /proc/self/environ` failed in {}/{}; if its image has no `cat`, use \
                      `kubectl describe pod`",
