@@ -44,7 +44,7 @@ pub(crate) struct InstallArgs {
     #[arg(long, value_name = "TYPE", value_parser = ["LoadBalancer", "NodePort", "ClusterIP"])]
     service_type: Option<String>,
 
-    /// Each server's CPU request, in thousandths of a core [default: 100]
+    /// The CPU request of each server and gateway, in thousandths of a core [default: 100]
     #[arg(long, value_name = "N")]
     cpu_millis: Option<u32>,
 

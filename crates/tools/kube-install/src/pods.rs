@@ -33,8 +33,7 @@ pub(crate) fn server(settings: &InstallSettings) -> Value {
     push(&mut container["volumeMounts"], json!({"name": "settings", "mountPath": "/etc/synod"}));
     container["envFrom"] = json!([{"secretRef": {"name": SETTINGS, "optional": true}}]);
     container["readinessProbe"]["tcpSocket"] = json!({"port": names::READINESS_PORT});
-    let cpu = format!("{}m", settings.cpu_millis);
-    container["resources"] = json!({"requests": {"cpu": cpu, "memory": "192Mi"}});
+    container["resources"]["requests"]["memory"] = "192Mi".into();
     pod
 }
 
@@ -49,7 +48,7 @@ pub(crate) fn gateway(settings: &InstallSettings) -> Value {
     push(&mut container["env"], json!({"name": "POD_JOIN_TOKEN", "valueFrom": token}));
     container["readinessProbe"]["httpGet"] =
         json!({"port": names::INTERNAL_PORT, "path": "/.well-known/synod/health"});
-    container["resources"] = json!({"requests": {"cpu": "25m", "memory": "64Mi"}});
+    container["resources"]["requests"]["memory"] = "64Mi".into();
     pod
 }
 
@@ -63,6 +62,7 @@ fn template(component: &str, settings: &InstallSettings) -> Value {
             {"name": DATA_VOLUME, "mountPath": "/var/lib/synod"},
             {"name": "tmp", "mountPath": "/tmp"},
         ],
+        "resources": {"requests": {"cpu": format!("{}m", settings.cpu_millis)}},
         "readinessProbe": {"periodSeconds": 1, "timeoutSeconds": 3},
         // Services keep sending connections for a moment after a Pod is deleted.
         "lifecycle": {"preStop": {"sleep": {"seconds": 5}}},

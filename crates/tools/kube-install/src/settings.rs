@@ -28,7 +28,7 @@ pub struct InstallSettings {
     pub image: String,
     pub servers: u16,
     pub gateways: u16,
-    /// Each server's CPU request, in thousandths of a core.
+    /// Each Pod's CPU request, in thousandths of a core.
     pub cpu_millis: u32,
     /// The size of each server's volume.
     pub storage: String,
