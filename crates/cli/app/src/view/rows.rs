@@ -144,6 +144,11 @@ impl PsView {
     }
 }
 
+/// A Pod's ports are published by a Service, and not at the manifest's addresses.
+fn is_pod(report: &InstanceReport) -> bool {
+    report.status.as_ref().is_some_and(|status| status.pod.is_some())
+}
+
 /// Describes what all instances of a service have in common. Plain services have no lines.
 fn service_lines(service: &ServiceStatus) -> Vec<String> {
     let name = format!("{}/{}", service.summary.app, service.name);
@@ -152,7 +157,8 @@ fn service_lines(service: &ServiceStatus) -> Vec<String> {
         let program = service.image.as_deref().unwrap_or("an artifact");
         facts.push(format!("runs {program} ({:.12})", digest.trim_start_matches("sha256:")));
     }
-    for port in &service.ports {
+    let has_pods = service.instances.iter().any(is_pod);
+    for port in service.ports.iter().filter(|_| !has_pods) {
         facts.extend(
             port.publish.iter().map(|address| format!("publishes {} at {address}", port.name)),
         );
@@ -251,7 +257,7 @@ impl InstanceRow {
         let (state, reason) = report.state_and_reason(service);
         let has_http_port =
             service.ports.iter().any(|port| port.protocol != synod_spec::Protocol::Tcp);
-        let published = service.ports.iter().filter(|port| !port.publish.is_empty());
+        let published = service.ports.iter().filter(|it| !it.publish.is_empty() && !is_pod(report));
         let name = &service.name;
         let started_ms = status.as_ref().and_then(|status| status.started_ms);
         Self {
