@@ -33,8 +33,9 @@ pub(crate) fn run(CliSession { data_dir, .. }: &CliSession, args: &NodeArgs) -> 
         ip: variable("POD_IP")?.parse().context("POD_IP")?,
         gateway_token: if is_gateway { Some(variable("POD_JOIN_TOKEN")?.parse()?) } else { None },
     };
-    // The root of a volume is often world-writable, but the container has no other user.
-    synod_process::log_to_stderr(Some("info,synod_datadir::data_dir=error"));
+    // The root of a volume is often world-writable, but the container has no other user. The
+    // callers of `kube` log its errors themselves.
+    synod_process::log_to_stderr(Some("info,synod_datadir::data_dir=error,kube_client=off"));
     if !args.daemon {
         return synod_daemon::pod::supervise(data_dir, is_gateway);
     }
