@@ -159,8 +159,9 @@ def check_customers():
     mixed = first["token"].rpartition(".")[0] + "." + second["token"].rpartition(".")[2]
     check("... and so is one with a wrong signature", place(mixed)[0] == 401)
 
+    # Each of several gateways allows a share of the burst, and must get enough requests to use it.
     with ThreadPoolExecutor(max_workers=2 * BURST) as pool:
-        responses = list(pool.map(place, [first["token"]] * 2 * BURST))
+        responses = list(pool.map(place, [first["token"]] * 4 * BURST))
     statuses = collections.Counter(status for status, _, _ in responses)
     check("a customer's orders are limited", set(statuses) == {201, 429} and statuses[201] >= BURST, dict(statuses))
     check("... with a time to retry", all(headers["Retry-After"] for status, headers, _ in responses if status == 429))
