@@ -84,6 +84,13 @@ impl ServiceRenderer<'_> {
                 storage.claim_templates.push(self.claim(&volume, Some(service), false));
             }
             MountSource::Anonymous if target == DATA_PATH => {
+                // A task works on the first claim of the service that it prepares.
+                let owner = self.app.services.values().find(|other| {
+                    other.data.is_some()
+                        && other.data == self.service.data
+                        && workload_kind(other) == ObjectKind::StatefulSet
+                });
+                let service = owner.map_or(service, |owner| &owner.name);
                 storage.add_claim(
                     &volume,
                     self.claim(&format!("{volume}-{service}-0"), Some(service), false),
