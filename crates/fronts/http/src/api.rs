@@ -45,6 +45,7 @@ pub struct AdminDependencies {
     pub cluster_view: Option<ClusterView>,
     /// Set on a server on Kubernetes.
     pub kube: Option<synod_kube::KubeClient>,
+    pub kube_metrics: Option<std::sync::Arc<synod_workloads::LoopMetrics>>,
     /// Spans, logs, metrics and events of this node.
     pub telemetry: Telemetry,
     /// Stores the caller environments that instances inherit.

@@ -35,6 +35,10 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     if let Some(view) = &api.deps().cluster_view {
         nodes::write(&mut page, &api, view).await;
     }
+    for (name, kind, help, value) in api.deps().kube_metrics.iter().flat_map(|all| all.samples()) {
+        page.family(name, kind, help);
+        page.value(name, &[], value);
+    }
     page.connections(&api.connections().snapshot());
     page.process();
     Ok(([(CONTENT_TYPE, MetricsPage::CONTENT_TYPE)], page.into_text()).into_response())
