@@ -32,7 +32,7 @@ class Observe(KubeCase):
         return path.read_text
 
     def test_running_service(self) -> None:
-        self.up(APP + service("web", "trap 'echo ERROR bye; exit 1' USR1; echo hello; sleep 999 & wait", 'env.NOTE = "a b"'))
+        self.up(APP + service("web", "mkfifo /stop; echo hello; cat /stop; exit 1", 'env.NOTE = "a b"'))
         pod = self.json("ps")["instances"][0]["pod"]
         self.assertRegex(self.cli("ps"), f"POD\n.*{pod}\n")
         self.assertIn("metrics-server", self.cli("top"))
@@ -72,7 +72,7 @@ class Observe(KubeCase):
     def check_logs(self) -> None:
         output = self.spawn("logs", "web", "--follow")
         wait_for(lambda: "hello" in output())
-        self.cli("exec", "web", "--", "kill", "-USR1", "1", status=None)
+        self.cli("exec", "web", "--", "sh", "-c", "echo ERROR bye > /stop", status=None)
         wait_for(lambda: output().count("hello") >= 2)
         words = re.compile("hello|bye").findall
         wait_for(lambda: words(self.cli("logs", "web")) == ["hello", "bye", "hello"])
