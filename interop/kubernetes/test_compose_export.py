@@ -10,7 +10,7 @@ from harness import ROOT, run
 
 
 class ComposeExport(unittest.TestCase):
-    def test_compose_reads_both_formats(self):
+    def test_compose_reads_both_formats(self) -> None:
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (root / "app.toml").write_text((ROOT / "crates/core/compose/src/export/app.toml").read_text())
         env = {**os.environ, "SECRET_KEY": "k", "TOKEN": "t"}

@@ -5,7 +5,7 @@ mod caller_env;
 mod cause_json;
 pub mod check;
 mod child_command;
-mod config_sources;
+pub mod config_sources;
 pub mod console;
 pub mod daemon;
 pub mod down;
