@@ -10,7 +10,7 @@ use kube::{Client, Config};
 use serde_json::{Value, json};
 use synod_k8s::{ObjectKind, names};
 
-use crate::KubeError;
+use crate::{KubeError, kubeconfig};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -43,7 +43,7 @@ impl KubeClient {
     ) -> KubeFuture<'static, Self> {
         Box::pin(async move {
             let options = KubeConfigOptions { context, ..Default::default() };
-            let config = Config::from_kubeconfig(&options).await;
+            let config = Config::from_custom_kubeconfig(kubeconfig::read()?, &options).await;
             let mut config = config.map_err(|error| KubeError::config(&error))?;
             config.default_namespace = namespace.unwrap_or(config.default_namespace);
             Self::new(config)

@@ -6,6 +6,7 @@
 mod client;
 mod error;
 mod exec;
+mod kubeconfig;
 mod location;
 mod logs;
 mod port_forward;

@@ -2,9 +2,7 @@
 
 use std::fmt;
 
-use kube::config::Kubeconfig;
-
-use crate::{KubeClient, KubeError, KubeFuture};
+use crate::{KubeClient, KubeError, KubeFuture, kubeconfig};
 
 const SCHEME: &str = "kubernetes:";
 
@@ -34,8 +32,7 @@ impl KubeLocation {
     /// Fills in the current context, so that `kubectl config use-context` has no later effect.
     pub fn pinned(mut self) -> Result<Self, KubeError> {
         if self.context.is_none() {
-            let config = Kubeconfig::read().map_err(|error| KubeError::config(&error))?;
-            self.context = config.current_context;
+            self.context = kubeconfig::read()?.current_context;
         }
         Ok(self)
     }
