@@ -9,6 +9,7 @@ use synod_jobs::{AppReadError, Jobs};
 use synod_k8s::{ObjectKind, names};
 use synod_kube::{KubeClient, KubeError};
 use synod_rest::{AppName, Json, Problem, ProblemKind};
+use synod_spec::{App, Kind, Service};
 use synod_workloads::CheckError;
 
 use crate::api::AdminApi;
@@ -27,6 +28,9 @@ pub(crate) async fn check(
     if !problems.is_empty() {
         return Err(refusal(&problems.join("\n  ")));
     }
+    if !request.params.force {
+        check_renames(api, app).await?;
+    }
     // A plan cannot know the user of an image that is not built yet.
     let is_resolved = app.services.values().all(|service| service.digests().next().is_some());
     // Audit logs show a dry run as a write, which an unchanged app must not cause.
@@ -37,6 +41,29 @@ pub(crate) async fn check(
         CheckError::Refused(reason) => refusal(&reason),
         CheckError::Unavailable(error) => unavailable("nothing was changed", &error),
     })
+}
+
+/// Refuses to give a service's `data` to another service, because claims have the service's name.
+async fn check_renames(api: &AdminApi, app: &App) -> Result<(), Problem> {
+    let previous = match api.jobs().app(&app.name).await {
+        Err(AppReadError::NotFound(_)) => return Ok(()),
+        previous => previous?,
+    };
+    let has_claim = |service: &Service| service.kind == Kind::Service && service.data.is_some();
+    let is_missing_from = |other: &App, service: &Service| {
+        has_claim(service) && !other.services.get(&service.name).is_some_and(has_claim)
+    };
+    for old in previous.services.values().filter(|old| is_missing_from(app, old)) {
+        let mut added = app.services.values().filter(|new| is_missing_from(&previous, new));
+        if let Some(new) = added.find(|new| new.data == old.data) {
+            return Err(refusal(&format!(
+                "service {} would not get the data of {}, because a claim belongs to one name; \
+                 keep the name and add `aliases`, or run `synod up --force` and copy the data",
+                new.name, old.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn refusal(reason: &str) -> Problem {

@@ -56,11 +56,10 @@ impl<'a> AppView<'a> {
             return Vec::new();
         }
         let mut reasons = self.unmet_needs(job);
-        let holders = self
-            .state
-            .jobs
-            .iter()
-            .filter(|(name, other)| prepares_data(job, &other.value) && self.is_active(name));
+        let holders = self.state.jobs.iter().filter(|(name, other)| {
+            (prepares_data(job, &other.value) || inherits_volume(job, &other.value))
+                && self.is_active(name)
+        });
         reasons.extend(holders.map(|(name, _)| format!("{name} still uses its data")));
         reasons
     }
@@ -94,6 +93,13 @@ impl<'a> AppView<'a> {
         let owned = self.owned(service);
         !owned.pods.is_empty() || owned.objects.keys().any(|id| is_workload(id.0))
     }
+}
+
+/// Returns whether `new` takes a volume over from `old`, as after a rename. `ReadWriteOnce` does
+/// not keep two Pods on one node apart.
+fn inherits_volume(new: &Job, old: &Job) -> bool {
+    old.state == JobState::Remove
+        && new.spec.exclusive_volumes().any(|v| old.spec.exclusive_volumes().any(|own| own == v))
 }
 
 /// Returns whether `task` runs before `service`, on the same data.

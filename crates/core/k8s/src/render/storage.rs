@@ -87,7 +87,7 @@ impl ServiceRenderer<'_> {
                 // A task works on the first claim of the service that it prepares.
                 let owner = self.app.services.values().find(|other| {
                     other.data.is_some()
-                        && other.data == self.service.data
+                        && other.data_dir(0) == self.service.data_dir(0)
                         && workload_kind(other) == ObjectKind::StatefulSet
                 });
                 let service = owner.map_or(service, |owner| &owner.name);

@@ -50,7 +50,8 @@ impl ServiceRenderer<'_> {
         };
         if self.mode == RenderMode::Managed {
             let token = [("token".to_owned(), BASE64_STANDARD.encode(&self.values.token))];
-            sources.token = Some(add(ObjectKind::Secret, "synod", token.into(), false));
+            // A new or restored store may issue another token, which only a new Pod reads.
+            sources.token = Some(add(ObjectKind::Secret, "synod", token.into(), true));
             sources.secret_files = add(ObjectKind::Secret, "files", secrets, rolls);
             sources.secret_variables =
                 add(ObjectKind::Secret, "env", self.variable_entries()?, true);

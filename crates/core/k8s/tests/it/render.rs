@@ -128,6 +128,23 @@ fn claim_names_are_stable_and_differ_between_apps() {
 }
 
 #[test]
+fn task_shares_the_claim_of_its_service() {
+    let text = "kind = 'task'\ndata = 'd'\n[service.db]\nimage = 'db'\ndata = 'd'\nneeds = ['web']";
+    let claim = &template(text)["spec"]["volumes"][0]["persistentVolumeClaim"];
+    assert_eq!(claim["claimName"], "data-da005c31d1-db-0");
+}
+
+#[test]
+fn new_token_changes_the_workload() {
+    let app = app("");
+    let with = |token: &str| {
+        let values = ServiceValues { token: token.into(), ..ServiceValues::default() };
+        render_service(&app, &app.services["web"], &values, &Installation::default()).unwrap().pop()
+    };
+    assert_ne!(with("old"), with("new"));
+}
+
+#[test]
 fn empty_entry_point_makes_run_the_command() {
     for (text, expected) in [
         ("", json!([null, ["a"]])),
