@@ -40,11 +40,9 @@ impl TargetApp {
             Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.to_owned())),
             None => LocalManifest::find().and_then(|manifest| manifest.app),
         };
-        let Some(app) =
-            app.filter(|_| StoreChoice::may_have_state(&session.data_dir).unwrap_or(false))
-        else {
-            return Err(not_found);
-        };
+        let may_have_events = session.data_dir.is_remote()
+            || StoreChoice::may_have_state(&session.data_dir).unwrap_or(false);
+        let Some(app) = app.filter(|_| may_have_events) else { return Err(not_found) };
         let started_daemon = !session.data_dir.client().is_up().await;
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let target = Self { app, is_running: false, client, started_daemon };
