@@ -14,5 +14,8 @@ pub use export::{ExportOptions, ExportedApp, export};
 pub use installation::{INSTALLATION_KEY, Installation};
 pub use kind::ObjectKind;
 pub use problems::{PodProblem, PodProblems, ProblemFinder};
-pub use render::{RenderError, SecretValue, ServiceValues, render_routes, render_service};
+pub use render::{
+    RenderError, SecretValue, ServiceValues, render_routes, render_service, service_environment,
+    service_urls,
+};
 pub use shape::{port_numbers, uses_gateway, workload_kind};

@@ -19,7 +19,8 @@ use synod_spec::{App, Container, Service};
 
 use crate::{Installation, ObjectKind, names};
 
-pub use network::render_routes;
+pub use environment::service_environment;
+pub use network::{render_routes, service_urls};
 
 /// The values that a service refers to. A missing value is rendered as empty, for dry runs.
 #[derive(Clone, Default)]

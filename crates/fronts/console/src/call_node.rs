@@ -3,9 +3,11 @@
 use std::collections::HashMap;
 
 use synod_agent::service_urls;
+use synod_api::ServiceUrls;
 use synod_correlate::details;
 use synod_spec::App;
 use synod_telemetry::Span;
+use synod_view::ClusterView;
 
 use crate::console::Console;
 use crate::error::PageError;
@@ -58,6 +60,17 @@ impl CallNode {
     }
 }
 
+/// Returns the URLs at which an app's services reach each other.
+pub(crate) async fn read_service_urls(
+    console: &Console,
+    app: &App,
+) -> Result<ServiceUrls, PageError> {
+    if console.deps.cluster_view.as_ref().is_some_and(ClusterView::is_kubernetes) {
+        return Ok(synod_k8s::service_urls(app));
+    }
+    Ok(service_urls(app, &console.addresses.list(Some(&app.name)).await?))
+}
+
 /// The `host:port` of an app's services and of `$SYNOD_URL`.
 #[derive(Default)]
 pub(crate) struct KnownAddresses(HashMap<String, CallNode>);
@@ -65,7 +78,7 @@ pub(crate) struct KnownAddresses(HashMap<String, CallNode>);
 impl KnownAddresses {
     pub(crate) async fn read(console: &Console, app: &App) -> Result<Self, PageError> {
         let mut nodes = HashMap::new();
-        for (service, ports) in service_urls(app, &console.addresses.list(Some(&app.name)).await?) {
+        for (service, ports) in read_service_urls(console, app).await? {
             for url in ports.values() {
                 let address = url.rsplit("://").next().unwrap_or(url);
                 nodes.insert(address.to_owned(), CallNode::Service(service.clone()));

@@ -143,6 +143,9 @@ pub(crate) async fn environment(
     AppName(app): AppName,
 ) -> Result<Json<BTreeMap<String, String>>, Problem> {
     let record = api.jobs().app(&app).await?;
+    if api.daemon_info().kubernetes.is_some() {
+        return Ok(Json(synod_k8s::service_environment(&record)));
+    }
     let addresses = api.addresses().list(Some(&app)).await?;
     Ok(Json(service_environment(&record, &addresses)))
 }
@@ -153,6 +156,9 @@ pub(crate) async fn addresses(
     AppName(app): AppName,
 ) -> Result<Json<ServiceUrls>, Problem> {
     let record = api.jobs().app(&app).await?;
+    if api.daemon_info().kubernetes.is_some() {
+        return Ok(Json(synod_k8s::service_urls(&record)));
+    }
     let addresses = api.addresses().list(Some(&app)).await?;
     Ok(Json(service_urls(&record, &addresses)))
 }

@@ -4,16 +4,30 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use synod_spec::{
-    DATA_PATH, EndpointPart, FILES_PATH, Service, Template, TemplateSegment, opentelemetry,
+    App, DATA_PATH, EndpointPart, FILES_PATH, Service, Template, TemplateSegment, opentelemetry,
     variable_name,
 };
 
+use super::network::port_endpoint;
 use super::values::ValueSources;
 use super::{RenderError, RenderMode, ServiceRenderer, escape};
 use crate::shape::{find_port, port_numbers, secret_key, uses_gateway, workload_kind};
 use crate::{ObjectKind, names};
 
 type Variables = BTreeMap<String, String>;
+
+/// Returns `<NAME>_URL`, `<NAME>_HOST` and `<NAME>_PORT` for the first port of each service.
+#[must_use]
+pub fn service_environment(app: &App) -> BTreeMap<String, String> {
+    app.services.values().flat_map(|it| address_variables(RenderMode::Managed, it)).collect()
+}
+
+fn address_variables(mode: RenderMode, service: &Service) -> Variables {
+    let Some(port) = service.ports.first() else { return Variables::new() };
+    let endpoint = port_endpoint(mode, service, port);
+    let variable = |part| (variable_name(&format!("{}_{part}", service.name)), endpoint.part(part));
+    [EndpointPart::Host, EndpointPart::Port, EndpointPart::Url].map(variable).into()
+}
 
 impl ServiceRenderer<'_> {
     /// Returns `env`. Variables with a `valueFrom` come first, because `$(NAME)` only looks back.
@@ -120,11 +134,7 @@ impl ServiceRenderer<'_> {
     }
 
     fn addresses(&self, other: &Service) -> Variables {
-        let Some(port) = other.ports.first() else { return Variables::new() };
-        let endpoint = self.service_endpoint(other, port);
-        let variable =
-            |part| (variable_name(&format!("{}_{part}", other.name)), endpoint.part(part));
-        [EndpointPart::Host, EndpointPart::Port, EndpointPart::Url].map(variable).into()
+        address_variables(self.mode, other)
     }
 
     fn add_telemetry(&self, variables: &mut Variables) {

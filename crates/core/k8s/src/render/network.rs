@@ -28,6 +28,32 @@ pub fn render_routes(app: &App, installation: &Installation) -> Vec<Value> {
     addressed_routes(app).map(render).collect()
 }
 
+/// Returns the URLs at which Pods reach an app's services, by service and port.
+#[must_use]
+pub fn service_urls(app: &App) -> BTreeMap<String, BTreeMap<String, String>> {
+    let urls = |service: &Service| {
+        let ports = service.ports.iter().map(|port| {
+            let endpoint = port_endpoint(RenderMode::Managed, service, port);
+            (port.name.clone(), endpoint.part(EndpointPart::Url))
+        });
+        (service.name.clone(), ports.collect())
+    };
+    app.services.values().map(urls).collect()
+}
+
+pub(super) fn port_endpoint(mode: RenderMode, service: &Service, port: &Port) -> Endpoint<'static> {
+    let (host, number) = if is_proxied(mode, service, port) {
+        (names::gateway_service(&service.name, &port.name), names::INTERNAL_PORT)
+    } else {
+        (service.name.clone(), service.static_port(port))
+    };
+    Endpoint { scheme: service.url_scheme(port), host, port: number, path: "" }
+}
+
+fn is_proxied(mode: RenderMode, service: &Service, port: &Port) -> bool {
+    mode == RenderMode::Managed && uses_gateway(service, port)
+}
+
 pub(super) struct Endpoint<'a> {
     scheme: &'a str,
     host: String,
@@ -68,7 +94,7 @@ impl ServiceRenderer<'_> {
             .filter(|name| is_label(name));
         let mut objects: Vec<_> =
             own_names.map(|name| self.object(ObjectKind::Service, name, body.clone())).collect();
-        for port in service.ports.iter().filter(|port| self.is_proxied(service, port)) {
+        for port in service.ports.iter().filter(|port| is_proxied(self.mode, service, port)) {
             let name = names::gateway_service(&service.name, &port.name);
             objects.push(self.object(
                 ObjectKind::Service,
@@ -81,12 +107,7 @@ impl ServiceRenderer<'_> {
     }
 
     pub(super) fn service_endpoint(&self, service: &Service, port: &Port) -> Endpoint<'static> {
-        let (host, number) = if self.is_proxied(service, port) {
-            (names::gateway_service(&service.name, &port.name), names::INTERNAL_PORT)
-        } else {
-            (service.name.clone(), service.static_port(port))
-        };
-        Endpoint { scheme: service.url_scheme(port), host, port: number, path: "" }
+        port_endpoint(self.mode, service, port)
     }
 
     /// An export has no internal address for a route, so it uses the public one.
@@ -108,10 +129,6 @@ impl ServiceRenderer<'_> {
             ),
         };
         Endpoint { scheme, host, port, path }
-    }
-
-    fn is_proxied(&self, service: &Service, port: &Port) -> bool {
-        self.mode == RenderMode::Managed && uses_gateway(service, port)
     }
 
     fn published_ports(&self) -> Option<Value> {

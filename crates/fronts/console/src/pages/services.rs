@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use askama::Template;
-use synod_agent::{instance_environment, service_urls};
+use synod_agent::instance_environment;
 use synod_controller::list as list_keys;
 use synod_jobs::{AppRecord, AppStatus, InstanceReport, ServiceStatus, keys};
 use synod_placement::{JobState, Node, ServiceState};
@@ -16,6 +16,7 @@ use super::metrics;
 use super::overview::{self, ProblemCard};
 use super::values::ValueUse;
 use crate::backlog::{self, Backlogs};
+use crate::call_node::read_service_urls;
 use crate::chart::{Chart, sparklines};
 use crate::console::Console;
 use crate::display::{DisplayUnit, LocalTime, Quantity, StatusLabel};
@@ -187,7 +188,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     });
     let mut inherited: Vec<_> = instance_env.unwrap_or_default().into_keys().collect();
     inherited.retain(|name| environment.iter().all(|(selected, _)| selected != name));
-    let stable_urls = service_urls(&record.app, &console.addresses.list(Some(&frame.app)).await?);
+    let stable_urls = read_service_urls(&console, &record.app).await?;
     let history = AppHistory::read(&console, &frame, &frame.app).await;
     render(&ServicePage {
         problems: causes
