@@ -64,3 +64,15 @@ class Control(KubeCase):
         before = self.get("statefulset", "store")["metadata"]["uid"]
         self.up(STATEFUL)
         self.assertEqual(self.get("statefulset", "store")["metadata"]["uid"], before)
+        self.assertIn("--force", self.up(STATEFUL.replace("service.store", "service.renamed"), status=None))
+        self.assertEqual(self.names("statefulsets", "stateful"), ["store"])
+
+    def test_task_prepares_the_data_of_its_service(self) -> None:
+        self.up(STATEFUL + f'''needs = ["seed"]
+[service.seed]
+kind = "task"
+image = "{WEB}"
+data = "store"
+run = ["touch", "/synod/data/seeded"]
+''')
+        self.assertIn("seeded", self.kubectl("exec", "store-0", "--", "ls", "/synod/data"))

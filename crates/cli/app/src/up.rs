@@ -72,7 +72,7 @@ pub struct UpArgs {
     pull: bool,
 
     /// Take the app over from another node, although its `data` directories stay there, or from
-    /// another manifest with the same app name
+    /// another manifest with the same app name. On Kubernetes, also rename a service with `data`
     #[arg(long)]
     force: bool,
 

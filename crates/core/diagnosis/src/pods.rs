@@ -3,8 +3,7 @@
 use synod_k8s::PodProblem;
 use synod_placement::ServiceState;
 
-use crate::root_cause::RootCause;
-use crate::walk::out_of_memory;
+use crate::root_cause::{RootCause, out_of_memory};
 use crate::{Cause, Reason, ServiceFacts, SystemFacts};
 
 pub(crate) const API_UNAVAILABLE: &str = "kubernetes-unavailable";

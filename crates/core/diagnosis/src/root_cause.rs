@@ -1,6 +1,8 @@
 //! Attributes a problem to a service, and tracks the services that it affects.
 
-use crate::rules::{DISK_FULL, FAILED, PORT_TAKEN, RULES};
+use synod_text::format_size;
+
+use crate::rules::{DISK_FULL, FAILED, OUT_OF_MEMORY, PORT_TAKEN, RULES};
 use crate::{Cause, DiskFacts, Reason, ServiceFacts, SystemFacts};
 
 /// A problem, and the service in which it originates.
@@ -159,4 +161,18 @@ impl<'a> RootCause<'a> {
         let text = format!("last change before the failure: {}", change.text);
         Some(Reason { text, at_ms: Some(change.at_ms), command: None })
     }
+}
+
+pub(crate) fn out_of_memory(service: &ServiceFacts) -> RootCause<'_> {
+    let Some(limit) = service.memory_limit.map(format_size) else {
+        return RootCause::new(
+            service,
+            OUT_OF_MEMORY,
+            "the system killed it because memory ran out",
+            "reduce the memory use of this or other processes, or add memory to the machine",
+        );
+    };
+    let description = format!("the system killed it because memory ran out; its limit is {limit}");
+    let remedy = "raise `resources.memory`, or reduce the program's memory use";
+    RootCause::new(service, OUT_OF_MEMORY, description, remedy)
 }

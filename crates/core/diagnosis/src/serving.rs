@@ -4,9 +4,9 @@ use synod_placement::{ExitCause, ServiceState};
 
 use crate::output::exit_error;
 use crate::request_failure::RequestFailure;
-use crate::root_cause::RootCause;
+use crate::root_cause::{RootCause, out_of_memory};
 use crate::trace::SpanTree;
-use crate::walk::{find_root_cause, out_of_memory};
+use crate::walk::find_root_cause;
 use crate::{FailedRequests, Reason, ServiceFacts, SystemFacts};
 
 /// Returns the root causes of the service's last failed request and last crash, if they are recent.

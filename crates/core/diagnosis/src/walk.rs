@@ -1,13 +1,12 @@
 //! Follows the dependencies of an unhealthy service to the root cause.
 
 use synod_placement::{Exit, ExitCause, VersionRequirement, unmet_reason};
-use synod_text::format_size;
 
 use crate::output::{RuleMatch, exit_error, fatal_match, last_error, last_match};
 use crate::placement::placement_cause;
 use crate::pods::with_pod_problem;
-use crate::root_cause::RootCause;
-use crate::rules::{CONNECTION_FAILED, OUT_OF_MEMORY, PORT_TAKEN, UNKNOWN};
+use crate::root_cause::{RootCause, out_of_memory};
+use crate::rules::{CONNECTION_FAILED, PORT_TAKEN, UNKNOWN};
 use crate::{Reason, ServiceFacts, SystemFacts};
 
 /// Finds the cause of an unhealthy service. A stopped service counts only if `is_required`.
@@ -156,20 +155,6 @@ fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
     let probe_error = probe_error.map(|text| Reason::new(text, command));
     root_cause.reasons.extend(probe_error);
     Some(root_cause)
-}
-
-pub(crate) fn out_of_memory(service: &ServiceFacts) -> RootCause<'_> {
-    let Some(limit) = service.memory_limit.map(format_size) else {
-        return RootCause::new(
-            service,
-            OUT_OF_MEMORY,
-            "the system killed it because memory ran out",
-            "reduce the memory use of this or other processes, or add memory to the machine",
-        );
-    };
-    let description = format!("the system killed it because memory ran out; its limit is {limit}");
-    let remedy = "raise `resources.memory`, or reduce the program's memory use";
-    RootCause::new(service, OUT_OF_MEMORY, description, remedy)
 }
 
 /// Splits the agent's start error into the description and, usually, a remedy.

@@ -185,7 +185,7 @@ impl Watcher {
             }
             match body.frame().await.transpose()? {
                 Some(frame) => {
-                    self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default())
+                    self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
                 }
                 None => self.body = None,
             }

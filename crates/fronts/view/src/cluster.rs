@@ -14,9 +14,10 @@ use http::header::CONTENT_TYPE;
 use http::{Method, Request, Response};
 use parking_lot::Mutex;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use synod_agent::InstanceUsage;
 use synod_api::{MissingNodes, ProblemDocument};
 use synod_http_client::ClientBody;
-use synod_logs::LogReader;
+use synod_logs::{ClusterLogs, LogReader};
 use synod_nodes::NodeRecord;
 use synod_peers::PeerError;
 use synod_task::TaskKind;
@@ -24,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tower_service::Service;
 
 use self::counters::CounterLedger;
-use crate::{LocalNode, PodView};
+use crate::LocalNode;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node whose request takes this long to fail is skipped until it responds again.
@@ -33,12 +34,19 @@ pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const FACTS_PATH: &str = "/v1/local/facts";
 
+/// Supplies the logs, commands and usage of instances that run on none of Synod's nodes.
+pub trait PodSource: ClusterLogs {
+    fn routes(&self) -> Router;
+
+    fn instance_usage(&self) -> BoxFuture<'_, Vec<InstanceUsage>>;
+}
+
 /// A server's access to the state that nodes keep locally. Clones share their state.
 #[derive(Clone)]
 pub struct ClusterView {
     pub(crate) local: LocalNode,
     pub(crate) ledger: Arc<tokio::sync::Mutex<CounterLedger>>,
-    pub(crate) pods: Option<PodView>,
+    pub(crate) pods: Option<Arc<dyn PodSource>>,
     local_routes: Router,
     /// The ids of the nodes that are skipped, so that they do not delay every request.
     silent: Arc<Mutex<BTreeSet<String>>>,
@@ -51,7 +59,7 @@ pub struct NodeResponses<T> {
 
 impl ClusterView {
     #[must_use]
-    pub fn new(local: LocalNode, pods: Option<PodView>) -> Self {
+    pub fn new(local: LocalNode, pods: Option<Arc<dyn PodSource>>) -> Self {
         Self {
             local_routes: local.routes(),
             local,
@@ -64,7 +72,7 @@ impl ClusterView {
     #[must_use]
     pub fn log_reader(&self) -> LogReader {
         LogReader::new(self.local.data_dir()).with_cluster(match &self.pods {
-            Some(pods) => Arc::new(pods.clone()),
+            Some(pods) => pods.clone(),
             None => Arc::new(self.clone()),
         })
     }

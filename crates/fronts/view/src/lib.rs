@@ -14,7 +14,7 @@ mod pods;
 mod routes;
 
 pub use cluster::counters::ClusterCounters;
-pub use cluster::{ClusterView, NodeResponses};
+pub use cluster::{ClusterView, NodeResponses, PodSource};
 pub use exec::{
     EXEC_PROTOCOL, ExecFrame, ExecStart, ExecTarget, INPUT_WINDOW, describe_spawn_error,
 };

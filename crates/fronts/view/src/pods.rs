@@ -13,11 +13,15 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::{get, post};
+use futures_util::future::BoxFuture;
+use synod_agent::InstanceUsage;
 use synod_jobs::{AppStatus, InstanceReport, Jobs};
 use synod_kube::{KubeClient, KubeError};
 use synod_task::Tasks;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
+
+use crate::PodSource;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -36,8 +40,14 @@ impl PodView {
     pub fn new(kube: KubeClient, jobs: Jobs, tasks: Tasks) -> Self {
         Self { kube, jobs, tasks, usage: Arc::default() }
     }
+}
 
-    pub(crate) fn routes(&self) -> Router {
+impl PodSource for PodView {
+    fn instance_usage(&self) -> BoxFuture<'_, Vec<InstanceUsage>> {
+        Box::pin(self.read_usage())
+    }
+
+    fn routes(&self) -> Router {
         Router::new()
             .route("/v1/view/exec/{node}", post(exec::start))
             .route("/v1/view/pods", get(problems::read))

@@ -207,6 +207,7 @@ fn ready(instance: &Instance, port: u16) -> StatusUpdate {
         standby_address: None,
         reason: None,
         pid: None,
+        pod: None,
         ports: [("http".into(), port)].into(),
         started_ms: Some(now_ms()),
         ready_ms: Some(now_ms()),

@@ -60,7 +60,7 @@ pub(super) async fn variables(
     loop {
         match timeout(ENVIRONMENT_TIMEOUT, command.output.next()).await.ok().flatten() {
             Some(PodOutput::Stdout(more)) if bytes.len() < ENVIRONMENT_BYTES_MAX => {
-                bytes.extend(more)
+                bytes.extend(more);
             }
             Some(PodOutput::Exit(Ok(0))) => break,
             None => {

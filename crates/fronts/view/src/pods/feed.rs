@@ -68,8 +68,10 @@ impl PodFeed {
                 Ok(()) => self.send(LogEvent::CaughtUp).await,
                 Err(_) if is_missing && self.position_ns == before => {}
                 Err(error) => {
-                    self.send(LogEvent::NodeMissing(format!("a Pod's log is unavailable: {error}")))
-                        .await
+                    self.send(LogEvent::NodeMissing(format!(
+                        "a Pod's log is unavailable: {error}"
+                    )))
+                    .await;
                 }
             }
             is_missing = result.is_err();

@@ -74,7 +74,7 @@ fn nano_units(quantity: &Value) -> Option<u128> {
 
 impl PodView {
     /// Omits the instances for which Kubernetes has no figures.
-    pub(crate) async fn instance_usage(&self) -> Vec<InstanceUsage> {
+    pub(super) async fn read_usage(&self) -> Vec<InstanceUsage> {
         let (mut ledger, now) = (self.usage.lock().await, Instant::now());
         ledger.advance(now);
         if ledger.refreshed.is_none_or(|before| now - before >= REFRESH_INTERVAL) {

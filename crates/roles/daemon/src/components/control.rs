@@ -113,7 +113,11 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         measurements::run(Arc::clone(view), usage_reader.clone(), sink.clone(), tasks.clone());
     tasks.spawn(TaskKind::long_running("measurements").graceful(), sampler);
     let pods = kube.as_ref().map(|kube| {
-        PodView::new(kube.client.clone(), Jobs::new(Arc::clone(store)), front_tasks.clone())
+        Arc::new(PodView::new(
+            kube.client.clone(),
+            Jobs::new(Arc::clone(store)),
+            front_tasks.clone(),
+        )) as _
     });
     let cluster_view = store_handle
         .peers

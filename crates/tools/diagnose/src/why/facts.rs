@@ -66,8 +66,12 @@ pub(super) async fn collect(
             history.apply_to(&mut service, &lines)?;
             if let Some(applied) = services.get(&status.name) {
                 service.callees = referenced_services(applied, services.keys());
-                service.clashing_variable =
-                    ports::clashing_variable(applied, &addresses, &service.failure_output);
+                // No gateway listens inside a Pod, so a service's port cannot clash there.
+                let mut statuses = status.instances.iter().filter_map(|it| it.status.as_ref());
+                if statuses.all(|status| status.pod.is_none()) {
+                    service.clashing_variable =
+                        ports::clashing_variable(applied, &addresses, &service.failure_output);
+                }
             }
             facts.services.push(service);
         }
