@@ -44,7 +44,7 @@ steps = [{ name = "boss", approval = "Refund it?" }, { name = "pay", call = "lis
 "#;
 
 /// The operations that cannot succeed in this fixture.
-const UNCOVERED: [&str; 20] = [
+const UNCOVERED: [&str; 22] = [
     // Always rejected, because an instance's own app is running.
     "clear_events",
     // The console's front serves these two.
@@ -69,6 +69,9 @@ const UNCOVERED: [&str; 20] = [
     "remove_access_token",
     "remove_node",
     "show_node",
+    // Only a server on Kubernetes has these. `interop/kubernetes` calls them.
+    "delete_volumes",
+    "list_volumes",
 ];
 
 #[tokio::test(flavor = "multi_thread")]
