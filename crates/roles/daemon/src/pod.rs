@@ -26,7 +26,7 @@ const LOG_INTERVAL: Duration = Duration::from_millis(500);
 /// The records of the previous container's processes, whose ids now belong to others.
 const PROCESS_RECORDS: [&str; 3] = ["cluster/member/run", "proxy", "reload.pid"];
 
-/// Runs this program again with `--daemon`, until it exits. A gateway joins anew, because its
+/// Runs this program again with `--daemon`, until it exits. A gateway rejoins, because its
 /// address may have changed.
 pub fn supervise(data_dir: &DataDir, is_gateway: bool) -> Result<()> {
     let signals = SignalPipe::install(&[Signal::CHLD, Signal::INT, Signal::TERM])?;
