@@ -77,7 +77,7 @@ async fn records_exit_without_daemon() {
     harness
         .assign(
             "web-0-1",
-            &harness.shell_service("echo up; trap 'exit 9' USR1; while :; do sleep 0.01; done"),
+            &harness.shell_service("trap 'exit 9' USR1; echo up; while :; do sleep 0.01; done"),
         )
         .await;
     harness.wait_for_line("up").await;
