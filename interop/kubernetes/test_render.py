@@ -103,7 +103,8 @@ class Export(KubeCase):
         module = json.loads(run("go", "mod", "download", "-json", GATEWAY_API, cwd=self.root, stderr=False))["Dir"]
         for kind in ("grpcroutes", "httproutes"):
             kubectl("apply", "--server-side", "-f", f"{module}/config/crd/standard/gateway.networking.k8s.io_{kind}.yaml")
-            kubectl("wait", "--for=condition=Established", f"crd/{kind}.gateway.networking.k8s.io")
+        # `kubectl wait` fails while a new definition has no conditions.
+        wait_for(lambda: "No resources found" in self.kubectl("get", "grpcroutes,httproutes", status=None))
         objects = self.export(APP + REST, "--gateway", "infra/public", "--pull-secret", "login", "--storage-class", "fast")
         # A Pod template that violates the namespace's level causes a warning.
         output = self.kubectl("apply", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "-f-", stdin=objects)
