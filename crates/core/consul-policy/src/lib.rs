@@ -1,0 +1,1 @@
+//! Consul's ACL rules, and the decisions that follow from them.

@@ -1,0 +1,1 @@
+//! Runs the health checks of services that registered through Consul's API.

@@ -1,0 +1,1 @@
+//! The catalog of nodes, services and checks that Consul's API and DNS serve.

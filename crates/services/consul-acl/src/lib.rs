@@ -1,0 +1,1 @@
+//! Consul's ACL tokens and policies.

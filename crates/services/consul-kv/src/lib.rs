@@ -1,0 +1,1 @@
+//! Consul's keys, transactions, sessions and locks.
