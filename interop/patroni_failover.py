@@ -38,7 +38,7 @@ def needs():
 class Node:
     """One Patroni with its PostgreSQL."""
 
-    def __init__(self, folder, name, hosts):
+    def __init__(self, folder, name, store):
         self.name, self.data, self.log = name, folder / name, folder / f"{name}.log"
         self.port, self.api = free_ports(2)
         self.config = folder / f"{name}.json"
@@ -47,7 +47,7 @@ class Node:
         config = {
             "scope": "shop",
             "name": name,
-            "etcd3": {"hosts": hosts},
+            **store,
             "restapi": {"listen": f"127.0.0.1:{self.api}", "connect_address": f"127.0.0.1:{self.api}"},
             "bootstrap": {
                 "dcs": {"ttl": TTL, "loop_wait": 1, "retry_timeout": 8},
@@ -122,28 +122,38 @@ class Node:
 
 
 def run(synod):
-    """Forms the pair, kills one leader after the other, and writes all the time."""
-    folder = Path(tempfile.mkdtemp(prefix="interop-patroni-"))
+    """Runs the pair on etcd's API."""
     with Cluster(synod) as cluster:
         hosts = [member.client.removeprefix("http://") for member in cluster.members]
-        nodes = [Node(folder, name, hosts) for name in ("alice", "bob")]
-        if os.geteuid() == 0:
-            owner = pwd.getpwnam("postgres")
-            for each in [folder, *folder.iterdir()]:
-                os.chown(each, owner.pw_uid, owner.pw_gid)
-        try:
-            return fail_over(cluster, *nodes)
-        except Exception as error:
-            logs = [line for node in nodes for line in tail(node.log)]
-            raise AssertionError("\n".join([repr(error), *logs])) from error
-        finally:
-            for node in nodes:
-                if node.process:
-                    node.kill()
-            shutil.rmtree(folder)
+        return run_pair([{"etcd3": {"hosts": hosts}}] * 2, lambda: cluster.leader().kill())
 
 
-def fail_over(cluster, alice, bob):
+def run_pair(stores, kill_leader, final_check=lambda: None):
+    """Forms the pair, kills one leader after the other, and writes all the time.
+
+    `stores` has, for each Patroni, the section of its configuration that names the store.
+    """
+    folder = Path(tempfile.mkdtemp(prefix="interop-patroni-"))
+    nodes = [Node(folder, name, store) for name, store in zip(("alice", "bob"), stores, strict=True)]
+    if os.geteuid() == 0:
+        owner = pwd.getpwnam("postgres")
+        for each in [folder, *folder.iterdir()]:
+            os.chown(each, owner.pw_uid, owner.pw_gid)
+    try:
+        summary = fail_over(kill_leader, *nodes)
+        final_check()
+        return summary
+    except Exception as error:
+        logs = [line for node in nodes for line in tail(node.log)]
+        raise AssertionError("\n".join([repr(error), *logs])) from error
+    finally:
+        for node in nodes:
+            if node.process:
+                node.kill()
+        shutil.rmtree(folder)
+
+
+def fail_over(kill_leader, alice, bob):
     """What is to happen."""
     alice.start()
     wait_until("the first is primary", lambda: alice.role() == "primary", 90)
@@ -151,8 +161,7 @@ def fail_over(cluster, alice, bob):
     wait_until("the second is its replica", lambda: bob.role() == "replica", 90)
     alice.sql("create table sale (id serial primary key)")
 
-    leader = cluster.leader()
-    leader.kill()
+    kill_leader()
     # Longer than the lease holds: somebody else must have taken Patroni's renewals.
     sales, end = 0, time.monotonic() + TTL + 2
     while time.monotonic() < end:

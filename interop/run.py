@@ -1,4 +1,4 @@
-"""Runs unmodified clients of etcd against clusters of three Synod members, a new one for each suite; and
+"""Runs unmodified clients of etcd and Consul against clusters of three Synod members, a new one for each suite; and
 databases and web frameworks as services; and a browser on the console.
 
     python3 interop/run.py target/debug/synod target/clients [SUITE..]
@@ -59,6 +59,7 @@ def suites(synod, clients):
     tools = [Path(shutil.which(name) or name) for name in ("ip", "nsenter", "openssl", "setpriv")]
     yield "runbook", [new / "etcdctl", *tools], partial(runbook.run, synod, new / "etcdctl")
     yield "patroni", patroni_failover.needs(), partial(patroni_failover.run, synod)
+    yield from consul_suites(synod, clients)
     for version, tools in [("3.4", old), ("3.5", new)]:
         run = partial(walk.compare, synod, etcd, "etcdctl.sh", tools)
         yield f"etcdctl-{version}", [etcd, tools / "etcdctl"], run
@@ -113,6 +114,21 @@ def suites(synod, clients):
     yield "machines", needs, lambda: five_machines.run(synod, ["s1", "w2"]).splitlines()[-1]
 
 
+def consul_suites(synod, clients):
+    def run(name):
+        command = [sys.executable, Path(__file__).with_name("consul") / "main.py", synod, clients, name]
+        return output_of(command, os.environ, 600).splitlines()[-1]
+
+    for name, needs in {
+        "patroni": [*patroni_failover.needs(), "/usr/lib/python3/dist-packages/consul"],
+        "spring": [shutil.which("java") or "java", clients / "consul-spring"],
+        "go": [clients / "consul-client"],
+        "dig": [shutil.which("dig") or "dig"],
+        **{name: [clients / "consul"] for name in ("differential", "cli", "prometheus", "traefik")},
+    }.items():
+        yield f"consul-{name}", [*needs, shutil.which("ip") or "ip"], partial(run, name)
+
+
 def containers(synod, nginx):
     if os.geteuid() != 0:
         return "SKIPPED: creating a user with subordinate ids needs root"
@@ -148,7 +164,7 @@ def main(synod, clients, *wanted):
                 continue
             missing = [str(each) for each in needs if not Path(each).exists()]
             if missing:
-                print(f"{name:<14} SKIPPED: not found: {', '.join(missing)}", flush=True)
+                print(f"{name:<19} SKIPPED: not found: {', '.join(missing)}", flush=True)
                 has_skipped = True
             else:
                 if name in ALONE:
@@ -160,7 +176,7 @@ def main(synod, clients, *wanted):
             is_skipped = str(said).startswith("SKIPPED")
             has_skipped |= is_skipped
             word = "FAILED" if not has_passed else "not run" if is_skipped else "passed"
-            print(f"{running[done]:<14} {word} {minutes:4.1f} min  {said}", flush=True)
+            print(f"{running[done]:<19} {word} {minutes:4.1f} min  {said}", flush=True)
     if has_skipped and os.environ.get("CI") != "true":
         return 1 if has_failed else 77
     return int(has_failed or has_skipped)

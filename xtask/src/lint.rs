@@ -12,10 +12,11 @@ use crate::outcome::CheckOutcome;
 use crate::{build, interop};
 
 /// The directories that mypy checks.
-const TYPED_PYTHON: [&str; 5] = [
+const TYPED_PYTHON: [&str; 6] = [
     "examples/hello/api",
     "examples/hello/web",
     "interop/balance",
+    "interop/consul",
     "interop/kubernetes",
     "testdata/released/0.2.0",
 ];
