@@ -92,6 +92,8 @@ pub struct AgentOptions {
     pub probes: ProbeRegistry,
     /// The gateway's own port, which no instance may use.
     pub gateway_port: Option<u16>,
+    /// Where containers reach Consul's API and DNS.
+    pub discovery: Option<synod_netns::DiscoveryAddresses>,
     /// Issues the tokens and URLs with which instances call Synod's app API.
     pub tokens: Option<TokenRegistry>,
     /// A task group used only by the agent. Cancelling it stops the agent and leaves the instances
@@ -131,6 +133,7 @@ impl AgentOptions {
             gateway,
             probes: ProbeRegistry::default(),
             gateway_port: None,
+            discovery: None,
             tokens: None,
             values: Arc::new(NoValues),
             programs: None,
@@ -202,8 +205,12 @@ impl Agent {
                 watch::channel(Arc::new(address_watch.entries().clone()));
             tasks.spawn(TaskKind::long_running("addresses"), address_watch.publish(addresses));
             let api_port = options.tokens.as_ref().and_then(TokenRegistry::port);
-            let networks =
-                Arc::new(Networks::new(options.data_dir.clone(), addresses_rx.clone(), api_port));
+            let networks = Arc::new(Networks::new(
+                options.data_dir.clone(),
+                addresses_rx.clone(),
+                api_port,
+                options.discovery,
+            ));
             tasks.spawn(TaskKind::long_running("networks"), networks.clone().run());
             if options.servers.is_some() {
                 let watch = networks.clone().watch_cluster(store.clone(), &options.node).await?;

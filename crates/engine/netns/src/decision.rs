@@ -8,6 +8,8 @@ use crate::{InstanceEntry, NetworkSpec, NetworkTable, ServiceEntry};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Closed,
+    /// Consul's API at this address of the host, unless the container listens on the port itself.
+    Consul(SocketAddrV4),
     /// The same port of any of these instances.
     Containers(Vec<Ipv4Addr>),
     /// The same loopback address on the host, unless the container listens there itself.
@@ -21,6 +23,17 @@ pub(crate) enum Target {
 
 pub(crate) fn target(table: &NetworkTable, caller: &NetworkSpec, to: SocketAddrV4) -> Target {
     let (ip, port) = (*to.ip(), to.port());
+    if let Some(discovery) = table.discovery {
+        if let Some(api) = discovery.consul.filter(|api| api.port() == port)
+            && [Ipv4Addr::LOCALHOST, HOST_ADDRESS, *api.ip()].contains(&ip)
+        {
+            return Target::Consul(api);
+        }
+        // The catalog lists stable addresses to containers in this form.
+        if ip == HOST_ADDRESS && table.loopback_ports.contains(&port) {
+            return host_port(port);
+        }
+    }
     match ip {
         _ if to == RESOLVER => Target::Resolver,
         Ipv4Addr::LOCALHOST if table.loopback_ports.contains(&port) => Target::Forwarded,
@@ -56,6 +69,8 @@ fn host_port(port: u16) -> Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resolution {
     Address(Ipv4Addr),
+    /// The daemon's DNS server at this address answers.
+    Catalog(SocketAddrV4),
     /// The host's resolvers answer.
     External,
     NotFound,
@@ -84,7 +99,12 @@ pub(crate) fn resolve(table: &NetworkTable, caller: &NetworkSpec, name: &str) ->
         Some(address) => Resolution::Address(address),
         // Servers such as MySQL look up each client, and must not wait for the host's resolvers.
         None if name.ends_with(".212.10.in-addr.arpa") => Resolution::NotFound,
-        None => Resolution::External,
+        None => match table.discovery.and_then(|discovery| discovery.dns) {
+            Some(server) if name.ends_with(".consul") || name.ends_with(".synod") => {
+                Resolution::Catalog(server)
+            }
+            _ => Resolution::External,
+        },
     }
 }
 
@@ -135,7 +155,7 @@ mod tests {
             hostname: "host-1".into(),
             hosts: [].into(),
         };
-        (NetworkTable { services, loopback_ports: [20_000].into(), remote: [].into() }, caller)
+        (NetworkTable { services, loopback_ports: [20_000].into(), ..Default::default() }, caller)
     }
 
     #[test]
@@ -165,6 +185,28 @@ mod tests {
         }
         caller.hosts.insert("machine".into(), "host".into());
         assert_eq!(target(&table, &caller, SocketAddrV4::new(HOST_ADDRESS, 22)), host_port(22));
+    }
+
+    #[test]
+    fn reaches_discovery_only_if_enabled() {
+        let (mut table, caller) = fixture();
+        let [api, dns] = [8500, 8600].map(|port| SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
+        let targets = |table: &NetworkTable| {
+            ["127.0.0.1:8500", "10.212.0.1:8500", "10.212.0.1:20000", "10.212.0.1:22"]
+                .map(|to| target(table, &caller, to.parse().unwrap()))
+        };
+        assert_eq!(
+            targets(&table),
+            [Target::Local, Target::Closed, Target::Closed, Target::Closed]
+        );
+        assert_eq!(resolve(&table, &caller, "db.service.consul"), Resolution::External);
+        table.discovery = Some(crate::DiscoveryAddresses { consul: Some(api), dns: Some(dns) });
+        let expected =
+            [Target::Consul(api), Target::Consul(api), host_port(20_000), Target::Closed];
+        assert_eq!(targets(&table), expected);
+        assert_eq!(resolve(&table, &caller, "db.service.consul"), Resolution::Catalog(dns));
+        assert_eq!(resolve(&table, &caller, "db.shop.synod"), Resolution::Catalog(dns));
+        assert_eq!(resolve(&table, &caller, "consul.example"), Resolution::External);
     }
 
     #[test]

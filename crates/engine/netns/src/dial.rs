@@ -93,6 +93,11 @@ pub(crate) async fn connect_from(
     socket.connect(target.into()).await
 }
 
+/// Connects to Consul's API or DNS on the host, on behalf of a container.
+pub(crate) async fn connect_discovery(target: SocketAddrV4) -> io::Result<TcpStream> {
+    connect_from(TcpSocket::new_v4()?, crate::address::DISCOVERY_SOURCE, target).await
+}
+
 fn receive(shim: impl std::os::fd::AsFd) -> io::Result<Option<OwnedFd>> {
     let mut descriptors = Vec::new();
     if descriptor::receive(shim, &mut [0], &mut descriptors)? > 0 && descriptors.is_empty() {

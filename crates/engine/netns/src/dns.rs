@@ -15,7 +15,9 @@ use tokio::time::timeout;
 
 pub use self::host::resolv_conf;
 use self::message::{DnsQuery, NAME_ERROR, NO_ERROR, SERVER_FAILURE};
+use crate::address::DISCOVERY_SOURCE;
 use crate::decision::Resolution;
+use crate::dial::connect_discovery;
 
 /// The most UDP queries that wait for the host's resolvers. Further ones fail.
 pub(crate) const FORWARDED_MAX: usize = 256;
@@ -31,7 +33,8 @@ pub(crate) async fn serve_udp(socket: UdpSocket, resolve: impl Fn(&str) -> Resol
         let Some(query) = DnsQuery::parse(&buffer[..size]) else { continue };
         // Each forwarding task holds one reference.
         let is_full = Rc::strong_count(&socket) > FORWARDED_MAX;
-        let response = answer(&query, resolve(&query.name))
+        let resolution = resolve(&query.name);
+        let response = answer(&query, resolution)
             .or_else(|| is_full.then(|| query.respond(SERVER_FAILURE, None)));
         if let Some(response) = response {
             let _ = socket.send_to(&response, client).await;
@@ -40,7 +43,8 @@ pub(crate) async fn serve_udp(socket: UdpSocket, resolve: impl Fn(&str) -> Resol
         let (socket, message) = (socket.clone(), buffer[..size].to_vec());
         spawn_local(async move {
             let query = DnsQuery::parse(&message)?;
-            let response = forward(&query, async |server| ask_udp(server, &message).await).await;
+            let ask = async |server| ask_udp(server, resolution, &message).await;
+            let response = forward(&query, resolution, ask).await;
             socket.send_to(&response, client).await.ok()
         });
     }
@@ -53,9 +57,11 @@ pub(crate) async fn serve_tcp(
     loop {
         let message = timeout(IDLE_TIMEOUT, read_frame(&mut client)).await??;
         let query = DnsQuery::parse(&message).ok_or(io::ErrorKind::InvalidData)?;
-        let response = match answer(&query, resolve(&query.name)) {
+        let resolution = resolve(&query.name);
+        let ask = async |server| ask_tcp(server, resolution, &message).await;
+        let response = match answer(&query, resolution) {
             Some(response) => response,
-            None => forward(&query, async |server| ask_tcp(server, &message).await).await,
+            None => forward(&query, resolution, ask).await,
         };
         write_frame(&mut client, &response).await?;
     }
@@ -64,16 +70,20 @@ pub(crate) async fn serve_tcp(
 fn answer(query: &DnsQuery<'_>, resolution: Resolution) -> Option<Vec<u8>> {
     match resolution {
         Resolution::Address(address) => Some(query.respond(NO_ERROR, Some(address))),
-        Resolution::External => None,
+        Resolution::Catalog(_) | Resolution::External => None,
         Resolution::NotFound => Some(query.respond(NAME_ERROR, None)),
     }
 }
 
 async fn forward(
     query: &DnsQuery<'_>,
+    resolution: Resolution,
     ask: impl AsyncFn(SocketAddr) -> io::Result<Vec<u8>>,
 ) -> Vec<u8> {
-    let servers = host::servers();
+    let servers = match resolution {
+        Resolution::Catalog(server) => vec![server.into()],
+        _ => host::servers(),
+    };
     for server in &servers {
         if let Ok(Ok(response)) =
             timeout(FORWARD_TIMEOUT / servers.len() as u32, ask(*server)).await
@@ -86,8 +96,15 @@ async fn forward(
     query.respond(if query.name.contains('.') { SERVER_FAILURE } else { NAME_ERROR }, None)
 }
 
-async fn ask_udp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
+async fn ask_udp(
+    server: SocketAddr,
+    resolution: Resolution,
+    message: &[u8],
+) -> io::Result<Vec<u8>> {
+    let socket = match resolution {
+        Resolution::Catalog(_) => UdpSocket::bind((DISCOVERY_SOURCE, 0)).await?,
+        _ => UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?,
+    };
     socket.connect(server).await?;
     socket.send(message).await?;
     // A closed port makes the socket report an error without becoming readable.
@@ -97,8 +114,15 @@ async fn ask_udp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
     Ok(response)
 }
 
-async fn ask_tcp(server: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+async fn ask_tcp(
+    server: SocketAddr,
+    resolution: Resolution,
+    message: &[u8],
+) -> io::Result<Vec<u8>> {
+    let mut stream = match resolution {
+        Resolution::Catalog(server) => connect_discovery(server).await?,
+        _ => TcpStream::connect(server).await?,
+    };
     write_frame(&mut stream, message).await?;
     read_frame(&mut stream).await
 }

@@ -24,5 +24,5 @@ pub use dns::resolv_conf;
 pub use namespace::{check_support, find_iptables};
 pub use network::Network;
 pub use spec::NetworkSpec;
-pub use table::{InstanceEntry, NetworkTable, ServiceEntry};
+pub use table::{DiscoveryAddresses, InstanceEntry, NetworkTable, ServiceEntry};
 pub use uplink::{Uplink, UplinkRequest};

@@ -149,9 +149,12 @@ impl Relay {
     ) -> Result<Option<TcpStream>, Verdict> {
         let stream = match target {
             Target::Closed => None,
+            Target::Consul(api) if !to.ip().is_loopback() || self.is_unused(to).await => {
+                dial::connect_discovery(api).await.ok()
+            }
             Target::Containers(instances) => self.connect_any(instances, to).await,
             Target::Forwarded if self.is_unused(to).await => TcpStream::connect(to).await.ok(),
-            Target::Forwarded | Target::Local => return Err(Verdict::Pass),
+            Target::Consul(_) | Target::Forwarded | Target::Local => return Err(Verdict::Pass),
             Target::Host(address) => TcpStream::connect(address).await.ok(),
             Target::Resolver => return Ok(None),
         };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +21,15 @@ pub struct NetworkTable {
     /// The addresses of the instances that run on other nodes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub remote: BTreeSet<Ipv4Addr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discovery: Option<DiscoveryAddresses>,
+}
+
+/// The addresses on the host at which the daemon serves Consul's API and DNS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiscoveryAddresses {
+    pub consul: Option<SocketAddrV4>,
+    pub dns: Option<SocketAddrV4>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use synod_controller::RangeWatcher;
 use synod_jobs::AppRecord;
-use synod_netns::{INSTANCE_ADDRESSES, InstanceEntry, NetworkTable};
+use synod_netns::{DiscoveryAddresses, INSTANCE_ADDRESSES, InstanceEntry, NetworkTable};
 use synod_placement::InstanceStatus;
 use synod_spec::Service;
 use synod_store::{Error as StoreError, SYNOD, Store};
@@ -32,6 +32,7 @@ pub(crate) struct Networks {
     addresses: watch::Receiver<Arc<AddressBook>>,
     /// The port of `$SYNOD_URL`.
     api_port: Option<u16>,
+    discovery: Option<DiscoveryAddresses>,
     state: Mutex<NetworksState>,
     /// `None` outside a cluster. Locked after `state`.
     cluster: Mutex<Option<ClusterNetwork>>,
@@ -59,11 +60,13 @@ impl Networks {
         data_dir: PathBuf,
         addresses: watch::Receiver<Arc<AddressBook>>,
         api_port: Option<u16>,
+        discovery: Option<DiscoveryAddresses>,
     ) -> Self {
         Self {
             data_dir,
             addresses,
             api_port,
+            discovery,
             state: Mutex::default(),
             cluster: Mutex::default(),
             write_failed: Notify::new(),
@@ -175,7 +178,9 @@ impl Networks {
 
     fn write(&self, app: &str, network: &mut AppNetwork) -> io::Result<()> {
         let Some(record) = &network.record else { return Ok(()) };
-        let mut table = network.table(&record.app, &self.addresses.borrow(), self.api_port);
+        let mut table = network
+            .table(&record.app, &self.addresses.borrow(), self.api_port)
+            .map(|table| NetworkTable { discovery: self.discovery, ..table });
         if let (Some(table), Some(cluster)) = (&mut table, &*self.cluster()) {
             cluster.extend(table, &record.app, |id| network.instances.contains_key(id));
         }

@@ -97,7 +97,7 @@ impl AppNetwork {
         let own_addresses = addresses.iter().filter(|(key, _)| key.app() == app.name);
         let loopback_ports =
             own_addresses.map(|(_, address)| address.port).chain(api_port).collect();
-        Some(NetworkTable { services: services.collect(), loopback_ports, remote: [].into() })
+        Some(NetworkTable { services: services.collect(), loopback_ports, ..Default::default() })
     }
 }
 
