@@ -3,6 +3,7 @@ databases and web frameworks as services; and a browser on the console.
 
     python3 interop/run.py target/debug/synod target/clients [SUITE..]
 
+The name `parallel` selects every suite except those that run alone.
 `interop/install.sh target/clients` fetches the clients. A suite whose client is not there is skipped; with
 CI=true in the environment that is a failure.
 """
@@ -160,7 +161,7 @@ def main(synod, clients, *wanted):
     with ThreadPoolExecutor(AT_ONCE) as pool:
         running = {}
         for name, needs, run in suites(Path(synod).resolve(), Path(clients).resolve()):
-            if wanted and name not in wanted:
+            if wanted and name not in wanted and ("parallel" not in wanted or name in ALONE):
                 continue
             missing = [str(each) for each in needs if not Path(each).exists()]
             if missing:

@@ -48,7 +48,8 @@ pub(crate) fn bench_containers(root: &Path) -> anyhow::Result<bool> {
 
 /// Runs `suites`, or all suites if it is empty.
 pub(crate) fn run(root: &Path, synod: &Path, suites: &[String]) -> anyhow::Result<CheckOutcome> {
-    let has_shop = suites.is_empty() || suites.iter().any(|suite| suite == "console");
+    let has_shop =
+        suites.is_empty() || suites.iter().any(|suite| suite == "console" || suite == "machines");
     let shop = has_shop.then(|| shop::build(root, "dev")).transpose()?;
     let status = Command::new("python3")
         .arg(root.join("interop/run.py"))

@@ -15,8 +15,9 @@ use std::{env, thread};
 use crate::outcome::CheckOutcome;
 use step::VerifyStep;
 
-/// No suite starts after this time, unless the user requested it.
-const TIME_LIMIT: Duration = Duration::from_secs(40 * 60);
+/// No suite starts after this time, unless the user requested it. The longest suite takes about
+/// seven minutes, so CI ends within 45.
+const TIME_LIMIT: Duration = Duration::from_secs(38 * 60);
 
 #[derive(clap::Args)]
 pub(crate) struct VerifyOptions {
@@ -28,7 +29,7 @@ pub(crate) struct VerifyOptions {
     /// Runs `interop/install.sh` in parallel with the first steps.
     #[arg(long, conflicts_with = "steps")]
     install_clients: bool,
-    /// Counts this much time as already spent towards the 40-minute limit.
+    /// Counts this much time as already spent towards the 38-minute limit.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     elapsed: u64,
 }

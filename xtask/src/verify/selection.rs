@@ -13,12 +13,14 @@ const SYNOD: &str = "crates/apps/synod";
 const LAB: &str = "crates/sim/lab";
 
 /// Each suite with the crates that it runs and the other paths that it reads.
-const SUITES: [(VerifyStep, &[&str]); 6] = [
+const SUITES: [(VerifyStep, &[&str]); 8] = [
     (VerifyStep::Shop, &[SYNOD, "examples/shop"]),
     (
         VerifyStep::Interop,
         &[SYNOD, "docs/operate/runbook", "examples/shop", "interop", "packaging"],
     ),
+    (VerifyStep::Machines, &[SYNOD, "examples/shop", "interop"]),
+    (VerifyStep::Console, &[SYNOD, "examples/shop", "interop"]),
     (VerifyStep::Package, &[SYNOD, "CHANGELOG.md", "LICENSE", "examples/hello", "packaging"]),
     (VerifyStep::Fuzz, &["fuzz", "examples/shop/app.toml"]),
     (VerifyStep::Kills, &[LAB, "docs/internals/mutants.md"]),
@@ -75,7 +77,9 @@ fn affects(file: &str, inputs: &BTreeSet<&str>, crates: &CrateGraph) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::VerifyStep::{Fuzz, Interop, Kills, Kubernetes, Package, Seeds, Shop};
+    use super::VerifyStep::{
+        Console, Fuzz, Interop, Kills, Kubernetes, Machines, Package, Seeds, Shop,
+    };
     use super::*;
 
     #[track_caller]
@@ -99,7 +103,7 @@ mod tests {
     #[test]
     fn crate_change_selects_dependent_suites() {
         check(&["crates/base/src/lib.rs"], &all_suites());
-        check(&["crates/http/src/lib.rs"], &[Shop, Interop, Package]);
+        check(&["crates/http/src/lib.rs"], &[Shop, Interop, Machines, Console, Package]);
         check(&["crates/http-tests/src/lib.rs"], &[]);
     }
 
@@ -121,12 +125,15 @@ mod tests {
     #[test]
     fn the_most_affected_suite_comes_first() {
         let files = ["Cargo.lock", "fuzz/a.rs", "fuzz/b.rs", "interop/run.py"];
-        check(&files, &[Fuzz, Interop, Shop, Package, Kills, Seeds]);
+        check(&files, &[Fuzz, Interop, Machines, Console, Shop, Package, Kills, Seeds]);
     }
 
     #[test]
     fn kubernetes_code_selects_its_suite() {
-        check(&["crates/http/src/kubernetes.rs"], &[Kubernetes, Shop, Interop, Package]);
+        check(
+            &["crates/http/src/kubernetes.rs"],
+            &[Kubernetes, Shop, Interop, Machines, Console, Package],
+        );
         check(&["docs/kubernetes/traffic.md"], &[]);
     }
 

@@ -23,6 +23,8 @@ pub(super) enum VerifyStep {
     Test,
     Shop,
     Interop,
+    Machines,
+    Console,
     Package,
     Fuzz,
     Kills,
@@ -84,7 +86,8 @@ impl VerifyStep {
             Self::Lint => lint::run(root),
             Self::Test => readme::run_tests(root),
             Self::Shop => shop::run(root, &synod()?),
-            Self::Interop => interop::run(root, &synod()?, &[]),
+            Self::Interop => interop::run(root, &synod()?, &["parallel".into()]),
+            Self::Machines | Self::Console => interop::run(root, &synod()?, &[self.name()]),
             Self::Package => package::run(
                 root,
                 profile,
