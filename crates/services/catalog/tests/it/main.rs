@@ -1,0 +1,7 @@
+//! Tests of the catalog on an in-memory store.
+
+mod addresses;
+mod limits;
+mod model;
+mod registry_copy;
+mod support;
