@@ -457,7 +457,8 @@ impl AppWatcher {
     /// Prints problems that remain although all services are ready.
     async fn print_warnings(&mut self, status: &AppStatus) -> Result<()> {
         for service in &status.services {
-            for text in service.unenforced_limits() {
+            let outage = service.external.as_ref().and(service.summary.reason.as_ref());
+            for text in service.unenforced_limits().into_iter().chain(outage) {
                 self.display.info(&format!(
                     "warning: {}: {}",
                     service.name,
@@ -536,6 +537,7 @@ impl ServiceGoal {
             }
             all_reached &= match (self, service) {
                 (Self::Stopped, _) => instances == 0,
+                (Self::Replaced, Some(service)) if service.external.is_some() => true,
                 (Self::Replaced, Some(service)) => {
                     let state = service.summary.state;
                     matches!(state, ServiceState::Done | ServiceState::Ready)

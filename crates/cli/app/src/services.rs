@@ -9,6 +9,7 @@ use serde_json::json;
 use synod_agent::{offline, variable_name};
 use synod_api::{RegistrationList, ServiceParams};
 use synod_cli_session::{CliSession, resolve, run_app_command};
+use synod_correlate::printable;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_registry::Registration;
@@ -59,9 +60,11 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
     let listing =
         RegistrationList::deserialize(&value).context("failed to parse the service list")?;
     let mut addresses = BTreeMap::new();
-    for row in &listing.services {
-        if !addresses.contains_key(&row.app) {
-            addresses.insert(row.app.clone(), client.addresses(&row.app).await);
+    let users = listing.external.iter().flat_map(|row| &row.used_by);
+    let users = users.filter_map(|name| Some(name.split_once('/')?.0));
+    for app in listing.services.iter().map(|row| &*row.app).chain(users) {
+        if !addresses.contains_key(app) {
+            addresses.insert(app.to_owned(), client.addresses(app).await);
         }
     }
     let addresses_of = |row: &Registration| addresses[&row.app].get(&row.service);
@@ -98,6 +101,13 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
             row.node.as_str().into(),
             url.unwrap_or_default().into(),
         ]);
+    }
+    for row in &listing.external {
+        let users = row.used_by.iter().filter_map(|name| name.split_once('/'));
+        let urls = users.filter_map(|(app, service)| addresses[app].get(service).map(format_urls));
+        let (name, urls) = (format!("consul:{}", row.service), Vec::from_iter(urls).join(" "));
+        let cells = [&name, &row.instance, &row.health, &row.address, &row.node, &urls];
+        table.add_row(cells.map(|text| printable(text, false).to_string().into()));
     }
     let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
     session.terminal.print(&lines.join("\n"))?;

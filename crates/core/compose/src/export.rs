@@ -37,6 +37,11 @@ pub fn export(app: &App, options: &ExportOptions<'_>) -> ExportedProject {
         if options.for_swarm { json!({"version": "3.9"}) } else { json!({"name": app.name}) };
     let mut project = ExportedProject { document, omissions: BTreeSet::new() };
     for service in app.services.values() {
+        if service.external.is_some() {
+            let reason = "there is no catalog; give its callers the address in `environment`";
+            project.omissions.insert(format!("external.{}: {reason}", service.name));
+            continue;
+        }
         ServiceExporter { app, service, options, project: &mut project }.export();
     }
     let no_gateway = "there is no gateway; add a proxy, or `publish` the target's port";

@@ -34,6 +34,8 @@ pub struct ServiceFacts {
     /// Whether a daemon reported the status. Without one, a stopped service is indistinguishable
     /// from a failed one.
     pub is_from_daemon: bool,
+    /// Whether the instances come from the Consul catalog.
+    pub is_external: bool,
     pub needs: Vec<Need>,
     /// Other services of the app that `run` or `env` refers to, for example by `$CACHE_URL`.
     pub callees: Vec<String>,

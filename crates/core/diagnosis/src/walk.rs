@@ -99,6 +99,13 @@ impl<'a> DependencyWalk<'a> {
 
 /// Diagnoses a problem within the service itself.
 fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
+    if service.is_external {
+        let remedy = "Synod does not run it, so start or repair it where it runs; \
+                      `synod services` lists the registered instances";
+        let root_cause =
+            RootCause::new(service, "external", service.summary.reason.clone()?, remedy);
+        return Some(RootCause { has_impact: true, ..root_cause });
+    }
     if let Some(pid) = service.suspended_pid {
         let description = format!("its process {pid} is suspended by a signal such as SIGSTOP");
         let remedy = format!("`kill -CONT {pid}` resumes it");

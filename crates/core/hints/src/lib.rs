@@ -48,7 +48,7 @@ const STATEFUL_PROGRAMS: [&str; 19] = [
 #[must_use]
 pub fn hints(app: &App, is_root: bool, read_file: &dyn Fn(&Path) -> Option<String>) -> Vec<String> {
     let mut hints = Vec::new();
-    for service in app.services.values() {
+    for service in app.services.values().filter(|service| service.external.is_none()) {
         if service.image().is_some() {
             // The image's entry point, user and files decide what `run` means.
             hints.extend(protocol_hint(service));

@@ -123,6 +123,7 @@ impl ServiceChecker<'_> {
             update_order,
             container,
             artifact,
+            external,
             resources: Resources { memory: _, cpu_millis: _, pids },
             // `synod up` handles these.
             dir: _,
@@ -143,6 +144,11 @@ impl ServiceChecker<'_> {
             resilience: _,
             place: _,
         } = self.service;
+        if external.is_some() {
+            let remedy =
+                "Synod has no Consul catalog on Kubernetes; put the service's address in `env`";
+            return self.found.push(Unsupported::new(format!("external.{name}"), remedy));
+        }
         let (Some(container), Some(image)) = (container, self.service.image()) else {
             let key = if artifact.is_some() { "artifact" } else { "image" };
             self.refuse_if(

@@ -7,14 +7,15 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use synod_spec::{
-    App, ConfigSource, ConfigSpec, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe,
-    ProbeAction, ProbeRole, Protocol, RestartWhen, Retention, SagaAction, SagaSpec, SagaStep,
+    App, ConfigSource, ConfigSpec, ExternalSource, Kind, Listener, NeedCondition, OnDead, Overlap,
+    Port, Probe, ProbeAction, ProbeRole, RestartWhen, Retention, SagaAction, SagaSpec, SagaStep,
     Schedule, SecretSource, Service, StartAt, Subscription, Template,
 };
 use synod_text::{format_duration, format_size};
 use synod_toml::is_bare_key;
 
 use crate::data::map_path;
+use crate::port::protocol_name;
 use route::KeyWriter;
 
 /// Renders the app as TOML with every default written out.
@@ -34,7 +35,10 @@ pub fn expand(app: &App) -> String {
         let _ = write_secret(&mut out, name, source, base);
     }
     for service in app.services.values() {
-        let _ = write_service(&mut out, service, base);
+        let _ = match &service.external {
+            Some(source) => write_external(&mut out, service, source),
+            None => write_service(&mut out, service, base),
+        };
     }
     KeyWriter(&mut out).routes(&app.routes);
     for subscription in app.subscriptions.values() {
@@ -88,6 +92,23 @@ fn write_secret(
         }
         SecretSource::Generate { bytes } => writeln!(out, "generate = \"{bytes}B\""),
     }
+}
+
+fn write_external(
+    out: &mut String,
+    service: &Service,
+    source: &ExternalSource,
+) -> std::fmt::Result {
+    writeln!(out, "\n[external.{}]", format_key(&service.name))?;
+    writeln!(out, "consul = {}", quote_literal(&source.consul))?;
+    if let Some(tag) = &source.tag {
+        writeln!(out, "tag = {}", quote_literal(tag))?;
+    }
+    if let Some(port) = service.ports.first() {
+        writeln!(out, "proto = \"{}\"", protocol_name(port.protocol))?;
+    }
+    KeyWriter(out).resilience(&service.resilience);
+    Ok(())
 }
 
 fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::Result {
@@ -332,11 +353,7 @@ fn write_schedule(out: &mut String, schedule: &Schedule) -> std::fmt::Result {
 
 fn format_port(port: &Port) -> String {
     let number = port.number.map_or("\"auto\"".to_owned(), |number| number.to_string());
-    let protocol = match port.protocol {
-        Protocol::Grpc => "grpc",
-        Protocol::Http => "http",
-        Protocol::Tcp => "tcp",
-    };
+    let protocol = protocol_name(port.protocol);
     let mut fields = vec![format!("port = {number}"), format!("proto = \"{protocol}\"")];
     if !port.publish.is_empty() {
         let addresses = port.publish.iter().map(|address| quote(&address.to_string()));

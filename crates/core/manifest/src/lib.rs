@@ -19,6 +19,7 @@ mod defaults;
 mod encoding;
 mod env_file;
 mod expand;
+mod external;
 mod files;
 mod health;
 mod http_syntax;

@@ -12,6 +12,7 @@ use crate::ManifestOptions;
 use crate::config::{CONFIG_SOURCES, ConfigScope};
 use crate::container::check_exclusive_volumes;
 use crate::data::check_data_dirs_disjoint;
+use crate::external::{read_external, remove_replaced_services};
 use crate::name::read_app_name;
 use crate::need::check_cycles;
 use crate::outline::{ManifestOutline, check_fixed_ports, check_published_ports};
@@ -34,6 +35,7 @@ pub(crate) const APP_KEYS: SectionKeys = SectionKeys {
         "app",
         "config",
         "events",
+        "external",
         "policy",
         "profile",
         "route",
@@ -50,6 +52,7 @@ pub(crate) const PROFILE_KEYS: SectionKeys = SectionKeys {
     supported: &[
         "config",
         "events",
+        "external",
         "policy",
         "route",
         "saga",
@@ -190,6 +193,7 @@ fn with_profile(root: &TomlNode, name: Option<&str>) -> TomlNode {
         }
         remove_replaced_sources(&mut merged, &profile);
         remove_replaced_route_keys(&mut merged, &profile);
+        remove_replaced_services(entries_mut(&mut merged), &profile);
         merged.merge(&profile);
     }
     merged
@@ -278,12 +282,12 @@ fn read_top_level_tables(
     let section = ManifestSection::open(reader, root, &APP_KEYS)?;
     let name = section.require("app", "name the app in the first line: app = \"shop\"");
     let name = name.and_then(|node| read_app_name(reader, node));
-    let service_entries = section
-        .require("service", "an app has at least one service: [service.api]")
-        .and_then(|node| open_map(reader, node))
-        .unwrap_or_default();
+    if section.get("external").is_none() {
+        section.require("service", "an app has at least one service: [service.api]");
+    }
     let entries =
         |key| section.get(key).and_then(|node| open_map(reader, node)).unwrap_or_default();
+    let service_entries = entries("service");
     let (route_entries, saga_entries) = (entries("route"), entries("saga"));
 
     let mut outline = ManifestOutline::read(reader, service_entries, route_entries, saga_entries);
@@ -304,6 +308,10 @@ fn read_top_level_tables(
     }
     let mut edges = Vec::new();
     let mut services = BTreeMap::new();
+    for entry in entries("external") {
+        let service = read_external(reader, &mut outline, entry, base);
+        services.extend(service.map(|service| (entry.key.clone(), service)));
+    }
     for entry in service_entries {
         let scope = ServiceScope {
             reader,

@@ -84,7 +84,15 @@ fn read_published(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Socket
     })
 }
 
-fn read_protocol(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Protocol> {
+pub(crate) fn protocol_name(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Grpc => "grpc",
+        Protocol::Http => "http",
+        Protocol::Tcp => "tcp",
+    }
+}
+
+pub(crate) fn read_protocol(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Protocol> {
     let text = reader.string(node)?;
     match text.as_str() {
         "grpc" => return Some(Protocol::Grpc),

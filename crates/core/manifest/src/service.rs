@@ -15,7 +15,7 @@ use crate::health::read_health;
 use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::name::check_name;
 use crate::need::{DependencyEdge, read_needs};
-use crate::outline::{Isolation, is_image_build};
+use crate::outline::{Isolation, OutlineService, is_image_build};
 use crate::place::read_placement;
 use crate::reader::ManifestReader;
 use crate::reference::ServiceScope;
@@ -164,7 +164,7 @@ pub(crate) fn read_service<'a>(
         None => Some(defaults::stop()),
     };
     let resilience = read_resilience(reader, &section);
-    check_resilience_applies(scope, &entry.node);
+    check_resilience_applies(reader, scope.service, &entry.node);
     let ports: Vec<Port> =
         scope.service.ports.iter().map(|declared| declared.port.clone()).collect();
     name_is_valid.then_some(())?;
@@ -195,6 +195,7 @@ pub(crate) fn read_service<'a>(
         resources: resources.unwrap_or_default(),
         resilience,
         place,
+        external: None,
     };
     if let Some(node) = section.get("update") {
         service.update_order = read_update(scope, node, &service)?;
@@ -202,11 +203,15 @@ pub(crate) fn read_service<'a>(
     Some(service)
 }
 
-fn check_resilience_applies(scope: ServiceScope<'_>, node: &TomlNode) {
-    if scope.service.first_port(&[Protocol::Grpc, Protocol::Http]).is_none() {
+pub(crate) fn check_resilience_applies(
+    reader: &ManifestReader<'_>,
+    service: &OutlineService<'_>,
+    node: &TomlNode,
+) {
+    if service.first_port(&[Protocol::Grpc, Protocol::Http]).is_none() {
         for entry in RESILIENCE_KEYS.iter().filter_map(|key| node.entry(key)) {
             let message = "applies to calls to this service, which has no http or grpc port";
-            scope.reader.report_key(entry, message);
+            reader.report_key(entry, message);
         }
     }
 }

@@ -94,6 +94,24 @@ pub struct Service {
     pub artifact: Option<Artifact>,
     pub resources: Resources,
     pub place: Placement,
+    /// Set for `[external.NAME]`. Such a service has one port, no program and no `instances`.
+    pub external: Option<ExternalSource>,
+}
+
+/// Selects the instances of a service that Synod does not run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalSource {
+    /// The service's name in the Consul catalog.
+    pub consul: String,
+    /// A tag that the instances must have.
+    pub tag: Option<String>,
+}
+
+impl std::fmt::Display for ExternalSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Consul service {:?}", self.consul)?;
+        self.tag.iter().try_for_each(|tag| write!(f, " with tag {tag:?}"))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

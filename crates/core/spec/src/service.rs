@@ -12,11 +12,11 @@ use crate::{
 
 impl Service {
     /// Returns whether any node can run the service: it has an image or an artifact, and mounts no
-    /// path of the host.
+    /// path of the host. An external service depends on no node either.
     #[must_use]
     pub fn is_portable(&self) -> bool {
         let mut sources = self.mounts().iter().map(|mount| &mount.source);
-        (self.image().is_some() || self.artifact.is_some())
+        (self.image().is_some() || self.artifact.is_some() || self.external.is_some())
             && !sources.any(|source| matches!(source, MountSource::Bind(_)))
     }
 

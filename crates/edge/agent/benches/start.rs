@@ -105,6 +105,7 @@ async fn declare_app(store: &MemoryStore) {
         resources: Resources::default(),
         close_stdin: false,
         merge_otel_env: false,
+        external: None,
         place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,

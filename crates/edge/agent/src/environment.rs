@@ -326,6 +326,7 @@ mod tests {
             resources: Resources::default(),
             close_stdin: false,
             merge_otel_env: false,
+            external: None,
             place: synod_spec::Placement::default(),
             env_files: Vec::new(),
             user: None,

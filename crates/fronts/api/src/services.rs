@@ -1,7 +1,7 @@
 //! Service discovery.
 
 use serde::{Deserialize, Serialize};
-use synod_registry::Registration;
+use synod_registry::{ExternalRegistration, Registration};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -24,4 +24,7 @@ pub struct ServiceParams {
 pub struct RegistrationList {
     pub index: u64,
     pub services: Vec<Registration>,
+    /// The instances that registered through Consul's API. Their changes do not end a blocking query.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub external: Vec<ExternalRegistration>,
 }

@@ -39,6 +39,8 @@ pub struct ConsoleDeps {
     /// Set on a cluster's server.
     pub cluster_view: Option<ClusterView>,
     pub store: Arc<dyn Store>,
+    /// Set if the daemon serves Consul's API.
+    pub catalog: Option<synod_catalog::Catalog>,
     /// The store's membership.
     pub cluster: Arc<dyn Cluster>,
     pub member_reports: MemberReportsFn,

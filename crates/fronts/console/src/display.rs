@@ -186,11 +186,12 @@ impl StatusLabel {
         match &*self.0 {
             "unreachable" | "dead letters" | "degraded" | "exited" | "failed" | "failing"
             | "held" | "lost" | "refused" | "silent" | "stuck" | "unknown" | "unreadable"
-            | "unready" => "bad",
-            "backup" | "current" | "done" | "follower" | "leader" | "primary" | "ready" => "good",
+            | "critical" | "unready" => "bad",
+            "backup" | "current" | "done" | "follower" | "leader" | "primary" | "passing"
+            | "ready" => "good",
             "behind" | "changing view" | "draining" | "given-up" | "no voter" | "pending"
             | "rotating" | "running" | "starting" | "stopping" | "undoing" | "updating"
-            | "no leader" => "busy",
+            | "warning" | "no leader" => "busy",
             _ => "idle",
         }
     }

@@ -3,6 +3,7 @@
 mod changes;
 mod configs;
 mod events;
+mod external;
 mod gateway;
 mod keys;
 mod logs;

@@ -39,6 +39,8 @@ pub struct AdminDependencies {
     pub subscriptions: Subscriptions,
     pub sagas: Sagas,
     pub registry: Registry,
+    /// Set if the daemon serves Consul's API.
+    pub catalog: Option<synod_catalog::Catalog>,
     /// Reads the instances' output.
     pub logs: LogReader,
     /// Set on a cluster's server.

@@ -83,7 +83,16 @@ fn check(app: &App) -> Result<(), String> {
             return Err(format!("the dir of service {name} must be an absolute path"));
         }
         containers::check(service).map_err(|reason| format!("service {name}: {reason}"))?;
-        if service.run.is_empty() && service.image().is_none() {
+        let runs_nothing = service.run.is_empty() && service.image().is_none();
+        if service.external.is_some() {
+            if !runs_nothing
+                || service.instances > 0
+                || service.place.per_node
+                || service.ports.len() != 1
+            {
+                return Err(format!("external service {name} must have one port, and run nothing"));
+            }
+        } else if runs_nothing {
             return Err(format!("service {name} must run something"));
         }
     }

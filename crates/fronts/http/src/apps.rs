@@ -33,6 +33,17 @@ fn parse_apply(api: &AdminApi, body: ApplyBody) -> Result<(DeployRequest, Jobs),
 
 /// Checks that this machine and its store can run the app.
 async fn check_support(api: &AdminApi, app: &App) -> Result<(), Problem> {
+    // Kubernetes has its own message.
+    if let (None, None) = (&api.deps().catalog, &api.deps().kube)
+        && let Some(service) = app.services.values().find(|service| service.external.is_some())
+    {
+        let reason = format!(
+            "external.{0}: this daemon has no Consul catalog; start it with --listen-consul, or use \
+             a profile that declares [service.{0}] instead",
+            service.name
+        );
+        return Err(Problem::new(ProblemKind::Unsupported, reason));
+    }
     let checked =
         check_users(app).await.and_then(|()| api.subscriptions().check_store_support(app));
     checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))

@@ -35,6 +35,10 @@ pub(crate) async fn list(
         }
     };
     let index = listing.revision.get();
-    let response = RegistrationList { index, services: listing.registrations };
+    let external = match &api.deps().catalog {
+        Some(catalog) => catalog.external_registrations(&filter).await?,
+        None => Vec::new(),
+    };
+    let response = RegistrationList { index, services: listing.registrations, external };
     Ok(([(INDEX, HeaderValue::from(index))], Json(response)).into_response())
 }

@@ -313,6 +313,7 @@ mod tests {
             digest: None,
             resources: Default::default(),
             restart_when: Default::default(),
+            external: None,
             name: "web".into(),
             kind: Kind::Service,
             desired: JobState::Run,

@@ -127,7 +127,7 @@ impl Caller {
 }
 
 /// Returns whether a connection to `host` stays on the machine that makes it.
-fn is_loopback(host: &str) -> bool {
+pub(crate) fn is_loopback(host: &str) -> bool {
     match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) => ip.to_canonical().is_loopback() || ip.is_unspecified(),
         Err(_) => {
@@ -137,6 +137,6 @@ fn is_loopback(host: &str) -> bool {
     }
 }
 
-fn is_container(host: &str) -> bool {
+pub(crate) fn is_container(host: &str) -> bool {
     host.parse::<Ipv4Addr>().is_ok_and(|ip| ip.octets()[..2] == CONTAINER_HOST.octets()[..2])
 }

@@ -8,6 +8,7 @@ mod caller;
 mod catalog;
 mod change;
 mod error;
+mod external;
 mod index;
 pub mod keys;
 mod maintenance;

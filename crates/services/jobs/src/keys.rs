@@ -11,6 +11,7 @@
 //! | `status/<app>/<id>` | [`InstanceStatus`](synod_placement::InstanceStatus) | the node's agent |
 //! | `nodes/<node>` | [`Node`](synod_placement::Node), under the node's lease | the node's agent |
 //! | `directories/<app>/<service>` | the directory state of a deleted job | [`ControlLoop`](crate::ControlLoop) |
+//! | `external/<app>/<service>` | [`ExternalEndpoints`](crate::ExternalEndpoints) | each server that has a Consul catalog |
 //! | `loops/jobs` | the holder's name, under its lease | the process whose [`ControlLoop`](crate::ControlLoop) runs |
 //!
 //! The control loop deletes removed jobs, instances, statuses and apps. Data directories stay on
@@ -25,6 +26,8 @@ use crate::format::{self, StoredValue};
 pub const APPS: &str = "apps/";
 /// The key prefix of the directory state of deleted jobs.
 pub const DIRECTORIES: &str = "directories/";
+/// The key prefix of the endpoints of external services.
+pub const EXTERNAL: &str = "external/";
 /// The key prefix of instances.
 pub const INSTANCES: &str = "instances/";
 /// The key prefix of jobs.
@@ -42,6 +45,11 @@ pub fn app(app: &str) -> String {
 #[must_use]
 pub fn directories(app: &str, service: &str) -> String {
     format!("{DIRECTORIES}{app}/{service}")
+}
+
+#[must_use]
+pub fn external(app: &str, service: &str) -> String {
+    format!("{EXTERNAL}{app}/{service}")
 }
 
 #[must_use]
@@ -88,6 +96,10 @@ pub enum ObjectKey<'a> {
     App {
         app: &'a str,
     },
+    External {
+        app: &'a str,
+        service: &'a str,
+    },
     Instance {
         app: &'a str,
         id: &'a str,
@@ -118,6 +130,7 @@ impl<'a> ObjectKey<'a> {
             .filter(|(app, id)| !app.is_empty() && !id.is_empty() && !id.contains('/'));
         match kind {
             "apps" => single.map(|app| Self::App { app }),
+            "external" => pair.map(|(app, service)| Self::External { app, service }),
             "instances" => pair.map(|(app, id)| Self::Instance { app, id }),
             "jobs" => pair.map(|(app, service)| Self::Job { app, service }),
             "nodes" => single.map(|node| Self::Node { node }),

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_controller::{RangeUpdate, RangeWatcher, list};
-use synod_placement::{Instance, InstanceStatus, Job, Node, ObservedInstance, summary};
+use synod_controller::{RangeUpdate, RangeWatcher, VersionedRecord, list};
+use synod_placement::{Instance, InstanceStatus, Job, JobSummary, Node, ObservedInstance, summary};
 use synod_store::{Error as StoreError, EventKind, KeyRange, KeyValue, Revision, SYNOD, Store};
 
+use crate::external::{self, ExternalEndpoints};
 use crate::format;
 use crate::keys::{self, CorruptValueError, ObjectKey};
 use crate::status::{AppOverview, AppStatus, InstanceReport, ServiceStatus};
@@ -28,6 +29,8 @@ pub struct MirroredApp {
     pub jobs: BTreeMap<String, Versioned<Job>>,
     pub instances: BTreeMap<String, Versioned<Instance>>,
     pub statuses: BTreeMap<String, InstanceStatus>,
+    /// By service.
+    external: BTreeMap<String, ExternalEndpoints>,
     /// Values that cannot be read, by key.
     pub(crate) corrupt: BTreeMap<String, CorruptValueError>,
 }
@@ -44,6 +47,7 @@ impl MirrorScope<'_> {
             Self::All => vec![KeyRange::all()],
             Self::App(app) => vec![
                 KeyRange::key(keys::app(app)),
+                KeyRange::prefix(keys::external(app, "")),
                 KeyRange::prefix(keys::jobs(app)),
                 KeyRange::prefix(keys::instances(app)),
                 KeyRange::prefix(keys::statuses(app)),
@@ -98,6 +102,7 @@ impl JobsMirror {
         let Some(key) = ObjectKey::parse(&kv.key) else { return false };
         let app = match key {
             ObjectKey::App { app }
+            | ObjectKey::External { app, .. }
             | ObjectKey::Instance { app, .. }
             | ObjectKey::Job { app, .. }
             | ObjectKey::Status { app, .. } => app,
@@ -114,6 +119,12 @@ impl JobsMirror {
         match key {
             ObjectKey::App { .. } => {
                 state.record = state.decode(kind, kv).map(|value| Versioned::new(value, kv));
+            }
+            ObjectKey::External { service, .. } => {
+                // An unreadable copy counts as absent, because the servers write it again.
+                let value =
+                    (kind == EventKind::Put).then(|| ExternalEndpoints::from_key_value(kv).ok());
+                insert_or_remove(&mut state.external, service, value.flatten().map(|(_, it)| it));
             }
             ObjectKey::Instance { id, .. } => {
                 let value = state.decode(kind, kv).map(|value| Versioned::new(value, kv));
@@ -162,6 +173,7 @@ impl MirroredApp {
             && self.jobs.is_empty()
             && self.instances.is_empty()
             && self.statuses.is_empty()
+            && self.external.is_empty()
             && self.corrupt.is_empty()
     }
 
@@ -195,15 +207,17 @@ impl MirroredApp {
         dependents
     }
 
+    pub(crate) fn summary(&self, job: &Job) -> JobSummary {
+        let name = &job.spec.name;
+        external::summarize(job, self.external.get(name), summary(job, &self.instances_of(name)))
+    }
+
     pub(crate) fn overview(&self, record: &AppRecord) -> AppOverview {
-        let summaries = self.jobs.iter();
         AppOverview {
             app: record.app.name.clone(),
             path: record.app.path.clone(),
             state: record.state,
-            services: summaries
-                .map(|(name, job)| summary(&job.value, &self.instances_of(name)))
-                .collect(),
+            services: self.jobs.values().map(|job| self.summary(&job.value)).collect(),
         }
     }
 
@@ -233,7 +247,8 @@ impl MirroredApp {
             name: name.to_owned(),
             kind: job.spec.kind,
             desired: job.state,
-            summary: summary(job, &observed),
+            summary: self.summary(job),
+            external: job.spec.external.clone(),
             version: job.version.clone(),
             needs: job.spec.needs.clone(),
             ports: job.spec.ports.clone(),

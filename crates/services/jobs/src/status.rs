@@ -11,7 +11,7 @@ use synod_placement::{
     Bindings, DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, NEVER_MS,
     Phase, ServiceState,
 };
-use synod_spec::{Kind, Need, Port, Resources, RestartWhen, Route};
+use synod_spec::{ExternalSource, Kind, Need, Port, Resources, RestartWhen, Route};
 
 use crate::AppState;
 
@@ -110,6 +110,13 @@ pub struct ServiceStatus {
     #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<RestartWhen>"))]
     pub restart_when: RestartWhen,
+    /// The source of the instances, if Synod does not run them.
+    #[serde(default, with = "crate::format", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(with = "crate::format::ReprOf<Option<ExternalSource>>")
+    )]
+    pub external: Option<ExternalSource>,
     /// Incremented by each restart, including restarts for edited files. Not serialized.
     #[serde(skip)]
     pub restart_nonce: u64,
@@ -238,11 +245,14 @@ impl ServiceStatus {
 }
 
 impl AppStatus {
-    /// Whether every service has reached its desired state: ready, done or stopped.
+    /// Whether every service has reached its desired state: ready, done or stopped. An external
+    /// service only has to be looked up, because nothing that Synod does makes it ready.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        use synod_placement::ServiceState::{Done, Ready, Stopped};
-        let mut states = self.services.iter().map(|service| service.summary.state);
-        states.all(|state| matches!(state, Done | Ready | Stopped))
+        use synod_placement::ServiceState::{Done, Ready, Stopped, Unready};
+        self.services.iter().all(|service| match service.summary.state {
+            Unready => service.external.is_some(),
+            state => matches!(state, Done | Ready | Stopped),
+        })
     }
 }

@@ -49,6 +49,7 @@ pub(crate) fn version(
         artifact,
         resources,
         place: _,
+        external: _,
     } = spec;
     let corrupt = |error: serde_json::Error| CorruptValueError {
         key: spec.name.clone(),
@@ -134,11 +135,16 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         artifact,
         resources,
         place,
+        external,
     } = old;
+    if external.is_some() != new.external.is_some() {
+        return vec!["external".to_owned()];
+    }
     let same_ports = without_publish(ports) == without_publish(&new.ports);
     let fields = [
         ("name", *name != new.name),
         ("kind", *kind != new.kind || place.per_node != new.place.per_node),
+        ("consul", *external != new.external),
         ("run", *run != new.run),
         ("dir", *dir != new.dir),
         ("data", *data != new.data),

@@ -13,6 +13,7 @@
 mod address;
 mod address_cache;
 mod error;
+mod external_registration;
 mod keys;
 mod node_lease;
 mod registration;
@@ -22,6 +23,7 @@ mod registry;
 pub use address::{AddressKey, AddressStore, StableAddress};
 pub use address_cache::AddressCache;
 pub use error::Error;
+pub use external_registration::ExternalRegistration;
 pub use node_lease::{NODE_LEASE_TTL, NodeLease};
 pub use registration::{InstanceHealth, RegisteredPort, Registration, RegistryFilter};
 pub use registration_key::RegistrationKey;

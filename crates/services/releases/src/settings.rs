@@ -68,6 +68,9 @@ impl AppSettings {
         let mut app = serde_json::to_value(manifest.to_repr()).unwrap_or_default();
         for (name, service) in &manifest.services {
             let (path, json) = (format!("service.{name}"), &mut app["services"][name]);
+            if let (Some(_), Value::Object(fields)) = (&service.external, &mut *json) {
+                fields.retain(|key, _| matches!(key.as_str(), "external" | "ports" | "resilience"));
+            }
             ungroup(json, &["container", "resilience"]);
             if let Some(container) = &service.container {
                 settings.add_container(&path, container, json);

@@ -153,6 +153,12 @@ fn is_pod(report: &InstanceReport) -> bool {
 fn service_lines(service: &ServiceStatus) -> Vec<String> {
     let name = format!("{}/{}", service.summary.app, service.name);
     let mut facts = Vec::new();
+    if let Some(source) = service.external.as_ref().filter(|_| service.summary.desired > 0) {
+        facts.push(match &service.summary.reason {
+            Some(reason) => format!("is external and not ready: {reason}"),
+            None => format!("is external: {source}, {} healthy", service.summary.ready),
+        });
+    }
     if let Some(digest) = &service.digest {
         let program = service.image.as_deref().unwrap_or("an artifact");
         facts.push(format!("runs {program} ({:.12})", digest.trim_start_matches("sha256:")));

@@ -11,12 +11,13 @@ use synod_store::{DeleteRange, KeyRange, Op, RangeRequest, SYNOD, Store, Txn};
 use synod_sys::file::sync_directory;
 
 /// The prefixes of the keys that describe nodes and their workloads.
-const OMITTED: [&str; 13] = [
+const OMITTED: [&str; 14] = [
     "addresses/",
     "apps/",
     "cluster-nodes/",
     "data-slots/",
     "directories/",
+    "external/",
     "instances/",
     "jobs/",
     INSTALLATION_KEY,

@@ -20,6 +20,7 @@ pub(crate) fn service(name: &str, state: ServiceState) -> ServiceFacts {
     ServiceFacts {
         summary,
         is_from_daemon: true,
+        is_external: false,
         needs: Vec::new(),
         callees: Vec::new(),
         failing_since_ms: None,

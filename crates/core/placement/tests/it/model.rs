@@ -94,6 +94,7 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         resources: Resources::default(),
         close_stdin: false,
         merge_otel_env: false,
+        external: None,
         place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,

@@ -128,6 +128,7 @@ impl AgentHarness {
             resources: Resources::default(),
             close_stdin: false,
             merge_otel_env: false,
+            external: None,
             place: synod_spec::Placement::default(),
             env_files: Vec::new(),
             user: None,

@@ -235,6 +235,13 @@ fn build_cluster(
     let is_being_replaced = endpoints.is_empty() && is_being_replaced(mirror, app, service);
     let mut unready_reasons = unready_reasons(mirror, app, service, &serving);
     unready_reasons.extend(unreachable);
+    if service.external.is_some() {
+        match mirror.external_endpoints(&app.name, &service.name) {
+            Ok(external) => endpoints.extend(external),
+            Err(reason) => unready_reasons = vec![reason.to_owned()],
+        }
+        endpoints.sort_by_key(|endpoint| endpoint.priority);
+    }
     let protocol = match port.protocol {
         PortProtocol::Grpc => UpstreamProtocol::Http2,
         PortProtocol::Http => UpstreamProtocol::Http1,

@@ -1,6 +1,7 @@
 //! An in-memory copy of the store's objects from which the gateway's configuration is compiled.
 
 mod cluster;
+mod external;
 mod unreadable;
 mod upstream_cache;
 
@@ -8,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_controller::{RangeUpdate, VersionedRecord};
-use synod_jobs::AppRecord;
 use synod_jobs::keys::{self, ObjectKey};
+use synod_jobs::{AppRecord, ExternalEndpoints};
 use synod_nodes::NodeRecord;
 use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_registry::{AddressKey, Registration, RegistrationKey};
@@ -34,6 +35,7 @@ pub(super) struct StoreMirror {
     instances: BTreeMap<(String, String), Instance>,
     statuses: BTreeMap<(String, String), InstanceStatus>,
     registrations: BTreeMap<RegistrationKey, Registration>,
+    external: BTreeMap<(String, String), ExternalEndpoints>,
     pub(super) addresses: GatewayAddressBook,
     /// Decoding errors, by store key.
     unreadable: BTreeMap<String, String>,
@@ -56,6 +58,7 @@ impl StoreMirror {
             instances: BTreeMap::new(),
             statuses: BTreeMap::new(),
             registrations: BTreeMap::new(),
+            external: BTreeMap::new(),
             addresses: GatewayAddressBook::new(store, node),
             unreadable: BTreeMap::new(),
             unreadable_routes: BTreeMap::new(),
@@ -92,6 +95,7 @@ impl StoreMirror {
             instances,
             statuses,
             registrations,
+            external,
             addresses,
             unreadable,
             unreadable_routes,
@@ -105,6 +109,7 @@ impl StoreMirror {
         instances.clear();
         statuses.clear();
         registrations.clear();
+        external.clear();
         addresses.clear();
         unreadable.clear();
         unreadable_routes.clear();
@@ -231,6 +236,12 @@ impl StoreMirror {
                         self.unreadable_routes.insert(app.to_owned(), routes);
                     }
                     set(&mut self.apps, app.to_owned(), value)
+                }
+                Some(ObjectKey::External { app, service }) => {
+                    self.upstreams.remove_service(app, service);
+                    let key = pair(app, service);
+                    let value = is_put.then(|| ExternalEndpoints::decode(&key, &kv.value));
+                    set(&mut self.external, key, value)
                 }
                 Some(ObjectKey::Instance { app, id }) => {
                     self.upstreams.remove_instance(app, id);

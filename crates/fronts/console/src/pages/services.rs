@@ -7,11 +7,13 @@ use synod_agent::instance_environment;
 use synod_controller::list as list_keys;
 use synod_jobs::{AppRecord, AppStatus, InstanceReport, ServiceStatus, keys};
 use synod_placement::{JobState, Node, ServiceState};
+use synod_registry::RegistryFilter;
 use synod_releases::AppSettings;
 use synod_spec::{Kind, Protocol};
 use synod_store::{KeyRange, SYNOD};
 
 use super::changes::{self, TimelineEntry};
+use super::external::ExternalTable;
 use super::metrics;
 use super::overview::{self, ProblemCard};
 use super::values::ValueUse;
@@ -31,6 +33,7 @@ struct ServicesPage {
     frame: PageFrame,
     rows: Vec<ServiceRow>,
     instances: Vec<InstanceRow>,
+    external: ExternalTable,
     /// Each node with its formatted attributes.
     nodes: Vec<(Node, String)>,
 }
@@ -46,6 +49,8 @@ struct ServicePage {
     addresses: Vec<AddressLink>,
     charts: Vec<Chart>,
     instances: Vec<InstanceRow>,
+    /// Set for an external service.
+    external: Option<ExternalTable>,
     values: Vec<ValueUse>,
     /// The variables of the manifest.
     environment: Vec<(String, String)>,
@@ -131,6 +136,14 @@ pub(super) fn rows(
 }
 
 pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
+    let external = match frame.store_error {
+        Some(_) => ExternalTable::default(),
+        None => ExternalTable::read(&console, RegistryFilter::all()).await?,
+    };
+    if frame.overview().is_none() && !external.rows.is_empty() {
+        let (rows, instances, nodes) = Default::default();
+        return render(&ServicesPage { frame, rows, instances, external, nodes });
+    }
     frame.require_running_app()?;
     let status = console.jobs.status(&frame.app).await?;
     let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
@@ -142,7 +155,7 @@ pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
         let attributes = attributes.collect::<Vec<_>>().join(", ");
         (node, attributes)
     });
-    render(&ServicesPage { rows, frame, instances, nodes: nodes.collect() })
+    render(&ServicesPage { rows, frame, instances, external, nodes: nodes.collect() })
 }
 
 pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
@@ -169,7 +182,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     if selected.ports.iter().any(|port| port.protocol != Protocol::Tcp) {
         charts = traffic.charts(Some(name), &marks);
     }
-    if selected.kind == Kind::Service {
+    if selected.kind == Kind::Service && selected.external.is_none() {
         charts.extend(metrics::usage_charts(&console, &frame, name, &marks).await?);
     }
     let stored =
@@ -190,7 +203,14 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     inherited.retain(|name| environment.iter().all(|(selected, _)| selected != name));
     let stable_urls = read_service_urls(&console, &record.app).await?;
     let history = AppHistory::read(&console, &frame, &frame.app).await;
+    let external = match selected.external {
+        Some(_) => {
+            Some(ExternalTable::read(&console, RegistryFilter::service(&frame.app, name)).await?)
+        }
+        None => None,
+    };
     render(&ServicePage {
+        external,
         problems: causes
             .into_iter()
             .map(|cause| ProblemCard::new(cause, &frame, &history))

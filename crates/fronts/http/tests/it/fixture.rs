@@ -76,6 +76,7 @@ impl ApiFixture {
         let control = ControlKeyspace::new(shared_store.clone());
         let secrets = SecretStore::new(control.clone(), dir.path());
         let deps = AdminDependencies {
+            catalog: None,
             kube: None,
             kube_metrics: None,
             cluster_view: None,

@@ -124,6 +124,7 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         .as_ref()
         .map(|peers| ClusterView::new(local.local_node(context, peers), pods));
     let console_deps = synod_console::ConsoleDeps {
+        catalog: None,
         cluster_view: cluster_view.clone(),
         deployer: deployer.clone(),
         data_dir: data_dir.path().to_owned(),
@@ -162,6 +163,7 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
             store: Arc::clone(store),
             cluster: Arc::clone(&store_handle.cluster),
             grants: grants.clone(),
+            consul: None,
             deployer: deployer.clone(),
         });
         extra_routes = extra_routes.merge(access_routes(Arc::clone(store), peers.clone()));
@@ -190,6 +192,7 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     }
     let version = env!("CARGO_PKG_VERSION");
     let api_deps = synod_http::AdminDependencies {
+        catalog: None,
         kube: kube.as_ref().map(|server| server.client.clone()),
         kube_metrics: kube.as_ref().map(|server| server.metrics.clone()),
         store: Arc::clone(store),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use synod_placement::{
     Cluster, ClusterView, Desired, Job, JobState, JobSummary, JobView, ObservedInstance, Presence,
-    ReconcileAction, ReconcilePlan, ServiceState, SlotBindings, reconcile, summary,
+    ReconcileAction, ReconcilePlan, ServiceState, SlotBindings, reconcile,
 };
 use synod_spec::{Kind, Service};
 
@@ -64,7 +64,7 @@ impl AppPlanner<'_> {
         let instances = state.instances_of(service);
         let needs = job.spec.needs.iter().filter_map(|need| {
             let needed = state.jobs.get(&need.service)?;
-            Some((need.service.clone(), summary(&needed.value, &state.instances_of(&need.service))))
+            Some((need.service.clone(), state.summary(&needed.value)))
         });
         let needs = needs.collect();
         let (nodes, cluster) = match &self.nodes {

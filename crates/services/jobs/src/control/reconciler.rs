@@ -159,6 +159,7 @@ impl<'a> JobReconciler<'a> {
         self.apply_in_own_time(key, kind, kv);
         match key {
             ObjectKey::App { app } | ObjectKey::Job { app, .. } => self.mark_app(app),
+            ObjectKey::External { app, service } => self.mark_related(app, service),
             ObjectKey::Instance { app, id } | ObjectKey::Status { app, id } => {
                 if let Some(service) = before.or_else(|| service(&self.mirror, app, id)) {
                     self.mark_related(app, &service);

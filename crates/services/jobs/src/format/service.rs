@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_spec::{
-    Artifact, Build, Container, FileSource, Health, Kind, Need, NeedCondition, Placement, Port,
-    Probe, ProbeAction, Protocol, Reload, Resilience, Resources, Restart, RestartWhen, Service,
-    Stop, Template, TemplateSegment, UpdateOrder,
+    Artifact, Build, Container, ExternalSource, FileSource, Health, Kind, Need, NeedCondition,
+    Placement, Port, Probe, ProbeAction, Protocol, Reload, Resilience, Resources, Restart,
+    RestartWhen, Service, Stop, Template, TemplateSegment, UpdateOrder,
 };
 
 use super::config::{is_roll, roll};
@@ -51,7 +51,10 @@ fields!(Service {
     resources: Resources,
     merge_otel_env: bool,
     place: Placement,
+    external: Option<ExternalSource>,
 });
+
+fields!(ExternalSource { consul: String } optional { tag: Option<String> });
 
 fields!(Placement {} optional {
     require: Vec<String>,
@@ -63,6 +66,9 @@ fields!(Placement {} optional {
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn required_format(service: &Service) -> u32 {
+    if service.external.is_some() {
+        return 8;
+    }
     let pulls_on_node = service.image().is_some_and(|image| image.node_pull.is_some());
     if service.place != Placement::default() || service.is_relocated() || pulls_on_node {
         return 7;

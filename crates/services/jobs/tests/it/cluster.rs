@@ -138,6 +138,7 @@ pub(crate) fn service(name: &str) -> Service {
         resources: Resources::default(),
         close_stdin: false,
         merge_otel_env: false,
+        external: None,
         place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,

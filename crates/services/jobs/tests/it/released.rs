@@ -71,7 +71,7 @@ fn stored_values_round_trip() {
             Some(ObjectKey::Job { .. }) => check_value::<Job>(key, value),
             Some(ObjectKey::Node { .. }) => check_value::<Node>(key, value),
             Some(ObjectKey::Status { .. }) => check_value::<InstanceStatus>(key, value),
-            None => continue,
+            Some(ObjectKey::External { .. }) | None => continue,
         }
         count += 1;
     }

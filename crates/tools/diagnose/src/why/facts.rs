@@ -169,6 +169,7 @@ fn service_facts(
     Ok(ServiceFacts {
         summary: status.summary.clone(),
         is_from_daemon: true,
+        is_external: status.external.is_some(),
         needs: status.needs.clone(),
         callees: Vec::new(),
         failing_since_ms: None,
@@ -230,6 +231,7 @@ pub async fn diagnose_offline(data_dir: &DataDir, selector: Option<&str>) -> Res
                     reason: None,
                 },
                 is_from_daemon: false,
+                is_external: false,
                 needs: Vec::new(),
                 callees: Vec::new(),
                 failing_since_ms: None,

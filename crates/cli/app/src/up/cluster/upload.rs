@@ -66,7 +66,7 @@ pub(super) async fn run(
 
 fn list_blobs<'a>(store: &ImageWriter, app: &'a App) -> Result<BTreeMap<Digest, BlobSource<'a>>> {
     let mut blobs = BTreeMap::new();
-    let portable = app.services.values().filter(|service| service.is_portable());
+    let portable = app.services.values().filter(|it| it.is_portable() && it.external.is_none());
     for service in portable.filter(|it| it.image().is_none_or(|image| image.node_pull.is_none())) {
         for name in store.blob_names(&service.digests().next().unwrap_or_default().parse()?)? {
             let directory = service.artifact.as_ref().map(|artifact| artifact.path.clone());

@@ -192,6 +192,6 @@ fn priority(own: &NodeRecord, node: &NodeRecord, is_live: bool) -> EndpointPrior
     }
 }
 
-fn tunnel_to(node: &NodeRecord, target: TunnelTarget) -> EndpointAddress {
+pub(super) fn tunnel_to(node: &NodeRecord, target: TunnelTarget) -> EndpointAddress {
     EndpointAddress::Tunnel(Arc::new(TunnelAddress { node_id: node.id.clone(), target }))
 }

@@ -1,0 +1,57 @@
+//! Locates the instances of external services.
+
+use synod_jobs::{ExternalEndpoint, ExternalEndpoints};
+use synod_placement::JobState;
+use synod_routing::{EndpointAddress, EndpointPriority, TunnelTarget, UpstreamEndpoint};
+
+use super::cluster::tunnel_to;
+use super::{StoreMirror, pair};
+
+impl StoreMirror {
+    /// Returns at least one endpoint of an external service, or the reason why there is none.
+    pub(in crate::gateway) fn external_endpoints(
+        &self,
+        app: &str,
+        service: &str,
+    ) -> Result<Vec<UpstreamEndpoint>, &str> {
+        if self.job(app, service).is_some_and(|job| job.state == JobState::Stop) {
+            return Err("it is stopped; restart it");
+        }
+        let record = self.external.get(&pair(app, service)).ok_or(ExternalEndpoints::PENDING)?;
+        let located =
+            record.endpoints.iter().filter_map(|it| self.locate_external(app, service, it));
+        let endpoints: Vec<_> = located.collect();
+        if endpoints.is_empty() {
+            let unreachable = "its instances listen on the loopback address of another node";
+            return Err(record.problem.as_deref().unwrap_or(unreachable));
+        }
+        Ok(endpoints)
+    }
+
+    fn locate_external(
+        &self,
+        app: &str,
+        service: &str,
+        endpoint: &ExternalEndpoint,
+    ) -> Option<UpstreamEndpoint> {
+        let ExternalEndpoint { address, node } = endpoint;
+        let instance =
+            node.as_ref().map_or_else(|| address.to_string(), |node| format!("{address}@{node}"));
+        let own_node = self.own_record().map_or(&self.node, |own| &own.name);
+        let mut priority = EndpointPriority::SameZone;
+        let address = match node {
+            Some(node) if node != own_node => {
+                if !self.is_live(node) {
+                    priority = EndpointPriority::Expired;
+                }
+                let (service, instance) = (format!("{app}/{service}"), instance.clone());
+                let target = TunnelTarget::Instance { service, instance, port: address.port() };
+                tunnel_to(self.node_records.get(node)?, target)
+            }
+            _ if address.ip().is_loopback() => EndpointAddress::Direct(*address),
+            // Like a Pod, another machine may drop packets before its check fails.
+            _ => EndpointAddress::Pod(*address),
+        };
+        Some(UpstreamEndpoint { instance, address, priority })
+    }
+}
