@@ -57,7 +57,7 @@ pub use last_start::{
 };
 pub use lost::report_lost_instances;
 pub use moved_data::MovedData;
-pub use probe::ProbeRegistry;
+pub use probe::{ProbeRegistry, check_grpc_health};
 pub use resolved_service::{ProgramSource, SHARED_IMAGES_LINK};
 pub use run_as::check_users;
 pub use slot_data::LockedSlotData;

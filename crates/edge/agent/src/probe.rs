@@ -23,6 +23,7 @@ use synod_sys::clock::now_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+pub use grpc::check_grpc_health;
 pub use registry::ProbeRegistry;
 pub(crate) use target::ProbeTarget;
 

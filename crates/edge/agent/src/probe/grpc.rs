@@ -1,10 +1,11 @@
-//! The standard health service of gRPC, `grpc.health.v1.Health`, over HTTP/2 cleartext.
+//! The standard health service of gRPC, `grpc.health.v1.Health`.
 
 use std::future::pending;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, Request, StatusCode, header};
 use prost::Message;
+use synod_http_client::ByteStream;
 use tokio::net::TcpStream;
 
 use super::target::HealthCheckError;
@@ -40,11 +41,33 @@ pub(super) async fn check(
     port: u16,
     service: &str,
 ) -> Result<(), HealthCheckError> {
+    call(Box::new(stream), &format!("http://localhost:{port}"), service).await
+}
+
+/// Checks the health of `service` at `origin`, such as `https://host:port`, over a connected stream.
+///
+/// # Errors
+/// Returns the reason if the service is not serving.
+pub async fn check_grpc_health(
+    stream: Box<dyn ByteStream>,
+    origin: &str,
+    service: &str,
+) -> Result<(), String> {
+    call(stream, origin, service).await.map_err(|error| error.text)
+}
+
+async fn call(
+    stream: Box<dyn ByteStream>,
+    origin: &str,
+    service: &str,
+) -> Result<(), HealthCheckError> {
+    let request = request(origin)
+        .map_err(|error| HealthCheckError::no_response(format!("failed: {error}")))?;
     let (mut client, connection) = h2::client::handshake(stream).await.map_err(transport_error)?;
     let call = async {
         let message = frame(&HealthCheckRequest { service: service.to_owned() });
         client = client.ready().await?;
-        let (response, mut body) = client.send_request(request(port), false)?;
+        let (response, mut body) = client.send_request(request, false)?;
         body.send_data(message, true)?;
         let (head, mut body) = response.await?.into_parts();
         let mut received = BytesMut::new();
@@ -77,22 +100,21 @@ pub(super) async fn check(
     interpret_response(status, &received, &trailers, service).map_err(HealthCheckError::unhealthy)
 }
 
-fn request(port: u16) -> Request<()> {
-    let uri = format!("http://localhost:{port}/grpc.health.v1.Health/Check");
+fn request(origin: &str) -> http::Result<Request<()>> {
+    let uri = format!("{origin}/grpc.health.v1.Health/Check");
     Request::post(uri)
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
         .header(header::USER_AGENT, "synod-probe")
         .header("traceparent", super::unsampled_traceparent())
         .body(())
-        .expect("all parts are valid")
 }
 
 fn frame(message: &HealthCheckRequest) -> Bytes {
     let length = message.encoded_len();
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + length);
     bytes.put_u8(0);
-    bytes.put_u32(u32::try_from(length).expect("a manifest is short"));
+    bytes.put_u32(u32::try_from(length).expect("a service name is short"));
     message.encode(&mut bytes).expect("the buffer has enough capacity");
     bytes.freeze()
 }
