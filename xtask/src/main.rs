@@ -3,6 +3,7 @@
 //! `cargo xtask --help` lists the commands.
 
 mod bench_config;
+mod bench_consul;
 mod bench_daemon;
 mod bench_etcd;
 mod bench_events;
@@ -74,6 +75,8 @@ enum Command {
     BenchNodes(bench_nodes::BenchNodesOptions),
     /// Measures the daemon's start-up, sagas or telemetry.
     BenchDaemon(bench_daemon::BenchDaemonOptions),
+    /// Compares three Synod servers with three Consul servers on this machine.
+    BenchConsul(bench_consul::BenchConsulOptions),
     /// Compares three Synod members with three etcd members on this machine.
     BenchEtcd(bench_etcd::BenchEtcdOptions),
     /// Compares events with Redis Streams, a PostgreSQL outbox and NATS JetStream, if installed.
@@ -175,6 +178,10 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
         }
         Command::BenchDaemon(options) => {
             bench_daemon::run(&root, options).map(|()| ExitCode::SUCCESS)
+        }
+        Command::BenchConsul(options) => {
+            bench_consul::run(&root, options)?;
+            Ok(ExitCode::SUCCESS)
         }
         Command::BenchEtcd(options) => {
             bench_etcd::run(&root, options)?;
