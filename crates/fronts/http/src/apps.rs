@@ -38,7 +38,7 @@ async fn check_support(api: &AdminApi, app: &App) -> Result<(), Problem> {
         && let Some(service) = app.services.values().find(|service| service.external.is_some())
     {
         let reason = format!(
-            "external.{0}: this daemon has no Consul catalog; start it with --listen-consul, or use \
+            "external.{0}: this daemon has no Consul catalog; set SYNOD_LISTEN_CONSUL and restart it, or use \
              a profile that declares [service.{0}] instead",
             service.name
         );

@@ -31,7 +31,7 @@ pub struct ExternalEndpoint {
 
 impl ExternalEndpoints {
     /// The status of a service that has no record yet.
-    pub const PENDING: &str = "waiting for a server with --listen-consul to look it up";
+    pub const PENDING: &str = "waiting for a server with SYNOD_LISTEN_CONSUL to look it up";
 }
 
 impl VersionedRecord for ExternalEndpoints {

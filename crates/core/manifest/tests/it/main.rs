@@ -4,6 +4,7 @@ mod aliases;
 mod config;
 mod containers;
 mod expanding;
+mod external;
 mod parsing;
 mod problems;
 mod properties;

@@ -6,7 +6,7 @@ const REFERENCE: &str = include_str!("../../../../../docs/reference/manifest.md"
 const COMPOSE: &str = include_str!("../../../../../docs/start/compose.md");
 
 /// Each table, with the lines that it needs to be valid.
-const MINIMAL_TABLES: [(&str, &str); 19] = [
+const MINIMAL_TABLES: [(&str, &str); 20] = [
     ("", "app = \"a\"\n[service.s]\nrun = \"x\"\n"),
     ("service.s", ""),
     ("service.s.build", "command = \"x\"\n"),
@@ -21,6 +21,7 @@ const MINIMAL_TABLES: [(&str, &str); 19] = [
     ("config.c", "value = \"x\"\n"),
     ("secret.s", ""),
     ("events", ""),
+    ("external.e", "consul = \"x\"\n"),
     ("policy.p", ""),
     ("route.r", "to = \"s\"\n"),
     ("saga.s", "steps = [{ name = \"x\", sleep = \"1s\" }]\n"),
