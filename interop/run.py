@@ -124,6 +124,7 @@ def consul_suites(synod, clients):
         "patroni": [*patroni_failover.needs(), "/usr/lib/python3/dist-packages/consul"],
         "spring": [shutil.which("java") or "java", clients / "consul-spring"],
         "go": [clients / "consul-client"],
+        "listeners": [clients / "consul", *(shutil.which(name) or name for name in ("curl", "openssl"))],
         "dig": [shutil.which("dig") or "dig"],
         **{name: [clients / "consul"] for name in ("differential", "cli", "prometheus", "traefik")},
     }.items():

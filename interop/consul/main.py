@@ -14,6 +14,7 @@ import cli
 import compare
 import consumers
 import dig
+import listeners
 from harness import Harness
 
 SUITES = {
@@ -21,6 +22,7 @@ SUITES = {
     "differential": compare.run,
     "dig": dig.run,
     "go": consumers.go_client,
+    "listeners": listeners.run,
     "patroni": consumers.patroni,
     "prometheus": consumers.prometheus,
     "spring": consumers.spring,
