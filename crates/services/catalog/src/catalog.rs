@@ -107,12 +107,28 @@ impl Catalog {
         &'a self,
         node: &'a str,
         change: &'a CatalogChange,
-        extra: &'a ExtraTxn<'a>,
+        extra: &'a FromView<'a, ExtraTxn>,
     ) -> BoxFuture<'a, Result<bool, CatalogError>> {
         Box::pin(async move {
             change.validate(node)?;
-            self.commit(node, change, extra).await
+            self.commit(node, change, &|view| Ok(extra(view))).await
         })
+    }
+
+    /// Like [`apply`](Self::apply), if `authorize` accepts the view that the change is planned against.
+    ///
+    /// # Errors
+    /// Also fails with the error of `authorize`.
+    pub async fn apply_if(
+        &self,
+        node: &str,
+        change: &CatalogChange,
+        authorize: &FromView<'_, Result<(), CatalogError>>,
+    ) -> Result<(), CatalogError> {
+        change.validate(node)?;
+        self.commit(node, change, &|view| authorize(view).map(|()| ExtraTxn::default()))
+            .await
+            .map(drop)
     }
 
     /// Plans and commits a change until no other change conflicts with it. The first attempt assumes
@@ -121,19 +137,21 @@ impl Catalog {
         &self,
         node: &str,
         change: &CatalogChange,
-        extra: &ExtraTxn<'_>,
+        extra: &FromView<'_, Result<ExtraTxn, CatalogError>>,
     ) -> Result<bool, CatalogError> {
         self.loaded().await?;
         let deadline = Instant::now() + TIMEOUT;
         let mut is_synced = false;
         while Instant::now() < deadline {
-            let (planned, (conditions, ops), revision) = {
+            let (planned, revision) = {
                 let view = self.view();
-                (plan(&view, self.keyspace, node, change), extra(&view), view.revision)
+                let planned = extra(&view)
+                    .and_then(|extra| Ok((plan(&view, self.keyspace, node, change)?, extra)));
+                (planned, view.revision)
             };
             let is_planned = planned.is_ok();
             if is_planned || is_synced {
-                let mut txn = planned?;
+                let (mut txn, (conditions, ops)) = planned?;
                 let changes_catalog = !txn.then.is_empty();
                 txn.then.extend(ops);
                 let outer = Txn { compares: conditions, ..Txn::new(vec![Op::Txn(txn)]) };
@@ -184,7 +202,7 @@ impl Catalog {
         loop {
             match watcher.next().await {
                 RangeUpdate::Snapshot(listing) => {
-                    self.shared.replace(&listing.kvs, listing.revision)
+                    self.shared.replace(&listing.kvs, listing.revision);
                 }
                 RangeUpdate::Delta(batch) => self.shared.update(&batch),
             }
@@ -192,7 +210,8 @@ impl Catalog {
     }
 }
 
-type ExtraTxn<'a> = dyn Fn(&CatalogView) -> (Vec<Compare>, Vec<Op>) + Sync + 'a;
+type FromView<'a, T> = dyn Fn(&CatalogView) -> T + Sync + 'a;
+type ExtraTxn = (Vec<Compare>, Vec<Op>);
 
 impl SharedView {
     fn replace(&self, kvs: &[Arc<KeyValue>], revision: Revision) {

@@ -5,6 +5,8 @@
 pub enum CatalogError {
     #[error("{0}")]
     Invalid(String),
+    #[error("{0}")]
+    Denied(String),
     #[error("{0:?} belongs to an app that Synod runs; change it with `synod up` or `synod down`")]
     ReadOnly(String),
     #[error("Unknown node {0:?}; register it first")]

@@ -61,7 +61,8 @@ impl Catalog {
     async fn commit_steps(&self, steps: Vec<CopyStep>) -> Result<(), CatalogError> {
         let mut result = Ok(());
         for CopyStep { node, change, conditions } in steps {
-            let outcome = self.commit(&node, &change, &|_| (conditions.clone(), Vec::new())).await;
+            let outcome =
+                self.commit(&node, &change, &|_| Ok((conditions.clone(), Vec::new()))).await;
             result = result.and(outcome.map(drop));
         }
         result
