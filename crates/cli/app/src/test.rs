@@ -92,7 +92,7 @@ struct PreparedTest {
 }
 
 pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
-    launch::ignore_gateway_listen();
+    launch::ignore_listeners();
     let mut prepared = None;
     run_app_command(session, async {
         prepared = prepare(session, args).await?;
@@ -286,7 +286,9 @@ async fn run_when_ready(
         .env_remove("SYNOD_CONTEXT")
         .env_remove("SYNOD_ACCESS_TOKEN")
         .env("SYNOD_DATA_DIR", session.data_dir.path())
-        .env_remove("SYNOD_GATEWAY_LISTEN");
+        .env_remove("SYNOD_GATEWAY_LISTEN")
+        .env_remove("SYNOD_LISTEN_CONSUL")
+        .env_remove("SYNOD_LISTEN_DNS");
     let status = child_command::run(command, watchdog, interrupts, &session.terminal).await?;
     Ok(status.map_or(TestOutcome::Interrupted, TestOutcome::Exited))
 }

@@ -61,7 +61,7 @@ impl Record {
             Self::Address(IpAddr::V4(address)) => out.extend(address.octets()),
             Self::Address(IpAddr::V6(address)) => out.extend(address.octets()),
             Self::Cname(name) | Self::Ns(name) | Self::Ptr(name) => {
-                write_name(out, name.split('.'))
+                write_name(out, name.split('.'));
             }
             Self::Soa { zone } => {
                 write_name(out, ["ns", zone]);

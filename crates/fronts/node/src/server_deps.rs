@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use synod_deploy::Deployer;
 use synod_peers::NodeGrants;
-use synod_store::{Cluster, Store};
+use synod_store::{Cluster, KeyspaceId, Store};
 
 #[derive(Clone)]
 pub struct ServerDeps {
@@ -12,4 +12,6 @@ pub struct ServerDeps {
     pub cluster: Arc<dyn Cluster>,
     pub grants: NodeGrants,
     pub deployer: Deployer,
+    /// The keyspace `consul`, if this server uses it.
+    pub consul: Option<KeyspaceId>,
 }

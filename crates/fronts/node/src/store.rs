@@ -1,5 +1,6 @@
 //! The store as one connection of a worker sees it.
 
+mod discovery_rights;
 mod rights;
 
 use std::collections::VecDeque;
@@ -12,7 +13,7 @@ use synod_nodes::NodeRecord;
 use synod_store::{
     AttachedKey, BoxFuture, Cluster, ClusterChangeError, Consistency, Error, KeyspaceId,
     KeyspaceStats, LeaseId, LeaseStatus, MemberId, MemberInfo, MemberStatus, NewMember,
-    RangeRequest, RangeResponse, Revision, SYNOD, SnapshotStream, Store, StoreCapabilities, Txn,
+    RangeRequest, RangeResponse, Revision, SnapshotStream, Store, StoreCapabilities, Txn,
     TxnResponse, Watch, WatchBatch, WatchRequest,
 };
 use synod_task::{TaskKind, Tasks};
@@ -40,7 +41,8 @@ pub(crate) struct WorkerStore {
 
 impl WorkerStore {
     pub(crate) fn new(server: ServerDeps, node: &NodeRecord, tasks: Tasks) -> Self {
-        let rights = NodeRights::new(&node.name, &node.id);
+        let mut rights = NodeRights::new(&node.name, &node.id);
+        rights.consul = server.consul;
         Self { server, rights, sessions: Mutex::default(), tasks }
     }
 
@@ -121,7 +123,7 @@ impl Store for WorkerStore {
         request: RangeRequest,
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RangeResponse, Error>> {
-        if !rights::allows_range(&request) {
+        if !self.rights.allows_range(&request) {
             return self.denied();
         }
         Box::pin(async move {
@@ -132,7 +134,7 @@ impl Store for WorkerStore {
     }
 
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
-        if request.keyspace != SYNOD {
+        if !self.rights.allows_read(request.keyspace, &request.range) {
             return self.denied();
         }
         Box::pin(async move {

@@ -12,7 +12,7 @@ use synod_datadir::DataDir;
 use synod_proxy::DataPlaneView;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
-use tokio::runtime::{EnterGuard, Runtime};
+use tokio::runtime::{EnterGuard, Handle, Runtime};
 
 /// High, because some apps keep one connection per thread.
 const CONNECTIONS_MAX: usize = 4096;
@@ -94,7 +94,7 @@ pub(crate) struct AppServer {
 
 impl AppServer {
     pub(crate) fn listen(data_dir: &DataDir, view: &DataPlaneView) -> Result<Self> {
-        let runtime = AppRuntime::start()?;
+        let runtime = AppRuntime::start("synod-programs")?;
         let socket = view.daemon_listener()?.context("the app API's socket is not bound")?;
         let listener = {
             let _runtime_guard = runtime.enter();
@@ -159,15 +159,15 @@ pub(crate) struct AppRuntime {
 }
 
 impl AppRuntime {
-    fn start() -> Result<Self> {
+    pub(crate) fn start(name: &str) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
-            .thread_name("synod-programs")
+            .thread_name(name)
             .on_thread_start(synod_store::enable_batching)
             .on_thread_park(synod_store::flush_batch)
             .enable_all()
             .build();
-        let runtime = runtime.context("failed to start the app API's thread")?;
+        let runtime = runtime.with_context(|| format!("failed to start the thread {name}"))?;
         Ok(Self { runtime: Some(runtime), pod_front: None })
     }
 
@@ -179,7 +179,11 @@ impl AppRuntime {
     }
 
     fn enter(&self) -> EnterGuard<'_> {
-        self.runtime.as_ref().expect("runtime is taken only on drop").enter()
+        self.handle().enter()
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        self.runtime.as_ref().expect("runtime is taken only on drop").handle()
     }
 }
 

@@ -23,6 +23,7 @@ use synod_telemetry::Telemetry;
 
 use crate::app_server::AppRuntime;
 use crate::data_plane::GatewayExposure;
+use crate::discovery::Discovery;
 use crate::options::DaemonOptions;
 use crate::public_settings::PublicSettings;
 use crate::store_handle::StoreHandle;
@@ -42,6 +43,8 @@ pub(crate) struct DaemonComponents {
     front_tasks: Tasks,
     /// Keeps the app API's thread alive.
     app_runtime: Option<AppRuntime>,
+    /// Keeps the thread of Consul's API and DNS alive.
+    _discovery: Discovery,
 }
 
 enum RoleComponents {
@@ -55,6 +58,7 @@ struct StartContext<'a> {
     options: &'a DaemonOptions,
     store_handle: &'a StoreHandle,
     metrics: ConnectionMetrics,
+    discovery: Discovery,
     probes: ProbeRegistry,
     tasks: Tasks,
     agent_tasks: Tasks,
@@ -73,22 +77,28 @@ impl DaemonComponents {
         // would cause.
         let probe = RangeRequest::new(SYNOD, KeyRange::key("\0"));
         store_handle.store.range(probe, Consistency::Linearizable).await?;
+        let (metrics, front_tasks) = (ConnectionMetrics::default(), tasks.child());
+        let discovery =
+            Discovery::start(data_dir, options, store_handle, &metrics, &front_tasks).await?;
         let context = StartContext {
             data_dir,
             options,
             store_handle,
-            metrics: ConnectionMetrics::default(),
+            metrics,
+            discovery,
             probes: ProbeRegistry::default(),
             agent_tasks: tasks.child(),
-            front_tasks: tasks.child(),
+            front_tasks,
             tasks,
         };
-        match &store_handle.peers {
+        let components = match &store_handle.peers {
             Some(peers) if peers.identity().settings.role == NodeRole::Worker => {
                 worker::start(&context, peers).await
             }
             _ => control::start(&context).await,
-        }
+        }?;
+        options.discovery.save(data_dir)?;
+        Ok(components)
     }
 
     pub(crate) fn gateway_port(&self) -> u16 {
@@ -193,6 +203,7 @@ impl StartContext<'_> {
             agent_tasks: self.agent_tasks.clone(),
             front_tasks: self.front_tasks.clone(),
             app_runtime,
+            _discovery: self.discovery.clone(),
         }
     }
 }

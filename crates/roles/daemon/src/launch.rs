@@ -187,20 +187,21 @@ fn warn_on_version_mismatch(version: &str, reporter: &dyn Reporter) {
     }
 }
 
-static IGNORES_GATEWAY_LISTEN: AtomicBool = AtomicBool::new(false);
+static IGNORES_LISTENERS: AtomicBool = AtomicBool::new(false);
 
-/// Hides `SYNOD_GATEWAY_LISTEN` from every daemon that this process starts, also by a retry.
-pub fn ignore_gateway_listen() {
-    IGNORES_GATEWAY_LISTEN.store(true, Ordering::Relaxed);
+/// Hides the optional listeners' variables from every daemon that this process starts, also by a retry.
+pub fn ignore_listeners() {
+    IGNORES_LISTENERS.store(true, Ordering::Relaxed);
 }
 
 /// Starts a daemon and waits until it is ready.
 pub async fn start(data_dir: &DataDir) -> Result<()> {
     // Validate the settings here, since the daemon could report errors only in its log.
     settings::check(data_dir, None)?;
-    let unset =
-        IGNORES_GATEWAY_LISTEN.load(Ordering::Relaxed).then(|| "SYNOD_GATEWAY_LISTEN".into());
-    spawn_daemon(data_dir, unset.as_slice(), &[]).await
+    let listeners =
+        ["SYNOD_GATEWAY_LISTEN", "SYNOD_LISTEN_CONSUL", "SYNOD_LISTEN_DNS"].map(OsString::from);
+    let unset = if IGNORES_LISTENERS.load(Ordering::Relaxed) { &listeners[..] } else { &[] };
+    spawn_daemon(data_dir, unset, &[]).await
 }
 
 /// Like [`start`], but ignores the shell's `SYNOD_*` settings, which are meant for the user's main

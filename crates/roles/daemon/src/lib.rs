@@ -10,6 +10,8 @@ pub mod app_server;
 mod components;
 pub mod console;
 pub mod data_plane;
+mod discovery;
+mod discovery_settings;
 mod duty;
 mod events;
 mod flight_recorder;
@@ -52,6 +54,7 @@ use crate::components::DaemonComponents;
 use crate::launch::{StartupReport, restart_file};
 use crate::standby::{Standby, is_outage};
 use crate::store_handle::StoreHandle;
+pub use discovery_settings::DiscoveryOptions;
 pub use options::{DaemonOptions, PodEnvironment};
 pub use removal::is_node_listed;
 

@@ -8,6 +8,8 @@ use synod_alerts::AlertOptions;
 use synod_k8s::Installation;
 use synod_operation::{Failure, FailureKind};
 
+use crate::discovery_settings::DiscoveryOptions;
+
 /// The settings of a daemon. `synod daemon run --help` documents their formats and defaults.
 #[derive(Clone, Debug, Default)]
 pub struct DaemonOptions {
@@ -23,6 +25,7 @@ pub struct DaemonOptions {
     pub otlp_headers: Option<String>,
     pub otlp_compression: Option<String>,
     pub alerts: AlertOptions,
+    pub discovery: DiscoveryOptions,
     /// Print the startup result on stdout, and exit once no apps remain.
     pub detached: bool,
     /// Start only if a crashed daemon left its restart file.
@@ -58,6 +61,15 @@ impl DaemonOptions {
                 webhook: env_var("SYNOD_ALERT_WEBHOOK")?,
                 authorization: env_var("SYNOD_ALERT_AUTHORIZATION")?,
                 after: env_var("SYNOD_ALERT_AFTER")?,
+            },
+            discovery: DiscoveryOptions {
+                listen_consul: env_var("SYNOD_LISTEN_CONSUL")?,
+                listen_dns: env_var("SYNOD_LISTEN_DNS")?,
+                datacenter: env_var("SYNOD_CONSUL_DATACENTER")?,
+                acl: env_var("SYNOD_CONSUL_ACL")?,
+                management_token_file: env_var("SYNOD_CONSUL_MANAGEMENT_TOKEN_FILE")?,
+                cert: env_var("SYNOD_CONSUL_CERT")?,
+                key: env_var("SYNOD_CONSUL_KEY")?,
             },
             ..Self::default()
         })

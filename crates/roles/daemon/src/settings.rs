@@ -31,7 +31,9 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
     let public = PublicSettings::load(data_dir, &options)?;
+    let discovery = options.discovery.resolve(data_dir)?;
     let Some(health) = health else { return Ok(()) };
+    discovery.map(|settings| settings.probe(data_dir)).transpose()?;
     let current = health["gateway_listen"].as_array().into_iter().flatten();
     let current: Vec<_> = current.filter_map(|url| PublicListener::parse(url.as_str()?)).collect();
     public.probe(&current)?;

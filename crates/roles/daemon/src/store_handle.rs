@@ -22,7 +22,7 @@ use crate::options::DaemonOptions;
 use crate::{flight_recorder, member_tracker};
 
 /// The node's name on a single machine.
-const NODE: &str = "local";
+pub(crate) const NODE: &str = "local";
 
 const SUPERVISOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use synod_alerts::AlertOptions;
-use synod_daemon::DaemonOptions;
+use synod_daemon::{DaemonOptions, DiscoveryOptions};
 
 /// The daemon's settings.
 #[derive(Clone, Debug, Args)]
@@ -71,6 +71,39 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "DURATION", env = "SYNOD_ALERT_AFTER")]
     alert_after: Option<String>,
 
+    /// Serve Consul's HTTP API at these addresses, such as 127.0.0.1:8500; empty for none
+    /// [default: the previous daemon's list]
+    #[arg(long, value_name = "ADDRESS,...", env = "SYNOD_LISTEN_CONSUL")]
+    listen_consul: Option<String>,
+
+    /// Serve DNS for .consul and .synod at these addresses, such as 127.0.0.1:8600; empty for none
+    /// [default: the previous daemon's list]
+    #[arg(long, value_name = "ADDRESS,...", env = "SYNOD_LISTEN_DNS")]
+    listen_dns: Option<String>,
+
+    /// The datacenter's name in Consul's API and DNS [default: the previous daemon's, else dc1]
+    #[arg(long, value_name = "NAME", env = "SYNOD_CONSUL_DATACENTER")]
+    consul_datacenter: Option<String>,
+
+    /// Check Consul's ACL tokens, and `deny` or `allow` what no rule covers; empty for no ACLs
+    /// [default: the previous daemon's policy]
+    #[arg(long, value_name = "POLICY", env = "SYNOD_CONSUL_ACL")]
+    consul_acl: Option<String>,
+
+    /// Accept the token in this file as a management token for Consul's API [default: the previous
+    /// daemon's file]
+    #[arg(long, value_name = "FILE", env = "SYNOD_CONSUL_MANAGEMENT_TOKEN_FILE")]
+    consul_management_token_file: Option<String>,
+
+    /// Serve Consul's API with this PEM certificate, except at http:// addresses [default: the
+    /// previous daemon's file]
+    #[arg(long, value_name = "FILE", env = "SYNOD_CONSUL_CERT")]
+    consul_cert: Option<String>,
+
+    /// The private key of --consul-cert [default: the previous daemon's file]
+    #[arg(long, value_name = "FILE", env = "SYNOD_CONSUL_KEY")]
+    consul_key: Option<String>,
+
     /// Run in the background: report the start on stdout, and exit with the last app
     #[arg(long, hide = true)]
     detached: bool,
@@ -98,6 +131,15 @@ impl From<RunArgs> for DaemonOptions {
                 webhook: args.alert_webhook,
                 authorization: args.alert_authorization,
                 after: args.alert_after,
+            },
+            discovery: DiscoveryOptions {
+                listen_consul: args.listen_consul,
+                listen_dns: args.listen_dns,
+                datacenter: args.consul_datacenter,
+                acl: args.consul_acl,
+                management_token_file: args.consul_management_token_file,
+                cert: args.consul_cert,
+                key: args.consul_key,
             },
             detached: args.detached,
             successor: args.successor,

@@ -107,6 +107,8 @@ impl SeedRun<'_> {
             .env("SYNOD_DATA_DIR", session.data_dir.path())
             .env("SYNOD_GATEWAY_PORT", "0")
             .env_remove("SYNOD_GATEWAY_LISTEN")
+            .env_remove("SYNOD_LISTEN_CONSUL")
+            .env_remove("SYNOD_LISTEN_DNS")
             .env_remove("SYNOD_ENDPOINT")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

@@ -13,9 +13,11 @@ use synod_peers::InstanceOwner;
 use synod_placement::{InstanceStatus, Node};
 use synod_registry::{Registration, StableAddress};
 use synod_store::{
-    Compare, DeleteRange, KeyCheck, KeyRange, LeaseChange, LeaseId, OnExpiry, Op, Put,
+    Compare, DeleteRange, KeyCheck, KeyRange, KeyspaceId, LeaseChange, LeaseId, OnExpiry, Op, Put,
     RangeRequest, SYNOD, Txn, ValueChange,
 };
+
+use super::discovery_rights;
 
 /// The low bits of a lease's id are random, and the others identify its node. Any server can thus
 /// check the owner without a record.
@@ -26,6 +28,7 @@ pub(super) type InstanceOwners = BTreeMap<(String, String), Option<InstanceOwner
 
 pub(super) struct NodeRights {
     pub(super) name: String,
+    pub(super) consul: Option<KeyspaceId>,
     lease_prefix: u64,
 }
 
@@ -34,7 +37,11 @@ impl NodeRights {
         let digest = sha256(id.as_bytes());
         let hash = digest[..8].iter().fold(0, |hash, byte| hash << 8 | u64::from(*byte));
         // Lease ids are positive as `i64`.
-        Self { name: name.to_owned(), lease_prefix: (hash >> 2 | 1 << 62) & !LEASE_SERIAL_MASK }
+        Self {
+            name: name.to_owned(),
+            consul: None,
+            lease_prefix: (hash >> 2 | 1 << 62) & !LEASE_SERIAL_MASK,
+        }
     }
 
     pub(super) fn lease(&self, random: u64) -> LeaseId {
@@ -50,14 +57,14 @@ impl NodeRights {
     /// An agent reports statuses in batches, each conditional on its instance. A report for an
     /// instance that the node has lost is removed, so that it does not block the others.
     pub(super) fn filter(&self, txn: &mut Txn, owners: &InstanceOwners) -> Result<(), String> {
-        if !txn.compares.iter().all(allows_compare) {
+        if !txn.compares.iter().all(|compare| self.allows_compare(compare)) {
             return Err("compare values, or keys of another keyspace".to_owned());
         }
         for op in txn.then.iter_mut().chain(&mut txn.otherwise) {
             match op {
                 Op::Txn(nested) if self.is_stale_report(nested, owners) => *nested = Txn::default(),
                 Op::Txn(nested) => self.filter(nested, owners)?,
-                Op::Range(request) if allows_range(request) => {}
+                Op::Range(request) if self.allows_range(request) => {}
                 Op::Put(put) if self.allows_put(put, owners) => {}
                 Op::Delete(delete) if self.allows_delete(delete, owners) => {}
                 op => {
@@ -69,6 +76,22 @@ impl NodeRights {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn allows_read(&self, keyspace: KeyspaceId, range: &KeyRange) -> bool {
+        keyspace == SYNOD
+            || (Some(keyspace) == self.consul && discovery_rights::allows_read(&self.name, range))
+    }
+
+    /// Refuses sorting, since an order by value would reveal redacted text.
+    pub(super) fn allows_range(&self, request: &RangeRequest) -> bool {
+        self.allows_read(request.keyspace, &request.range) && request.sort.is_none()
+    }
+
+    /// Refuses value compares, which would reveal redacted text by bisection.
+    fn allows_compare(&self, compare: &Compare) -> bool {
+        self.allows_read(compare.keyspace, &compare.range)
+            && !matches!(compare.check, KeyCheck::Value(..))
     }
 
     fn is_stale_report(&self, txn: &Txn, owners: &InstanceOwners) -> bool {
@@ -87,12 +110,16 @@ impl NodeRights {
         else {
             return false;
         };
-        let Some(key) = str::from_utf8(key).ok().filter(|_| *keyspace == SYNOD) else {
-            return false;
-        };
         let has_own_lease = matches!(lease, LeaseChange::Set(attachment)
             if self.owns_lease(attachment.lease) && attachment.on_expiry == OnExpiry::Delete);
         let has_no_lease = *lease == LeaseChange::Clear;
+        if Some(*keyspace) == self.consul {
+            return (has_own_lease || has_no_lease)
+                && discovery_rights::allows_put(&self.name, key, has_own_lease);
+        }
+        let Some(key) = str::from_utf8(key).ok().filter(|_| *keyspace == SYNOD) else {
+            return false;
+        };
         let instance = owner(key, owners).filter(|owner| owner.node == self.name);
         if let Some(key) = Registration::parse_key(key) {
             return (has_own_lease || *lease == LeaseChange::Keep)
@@ -117,6 +144,9 @@ impl NodeRights {
 
     fn allows_delete(&self, delete: &DeleteRange, owners: &InstanceOwners) -> bool {
         let KeyRange::Key(key) = &delete.range else { return false };
+        if Some(delete.keyspace) == self.consul {
+            return discovery_rights::allows_delete(&self.name, key);
+        }
         let Some(key) = str::from_utf8(key).ok().filter(|_| delete.keyspace == SYNOD) else {
             return false;
         };
@@ -126,16 +156,6 @@ impl NodeRights {
         }
         key == keys::node(&self.name) || StableAddress::node_of(key) == Some(&self.name)
     }
-}
-
-/// Refuses sorting, since an order by value would reveal redacted text.
-pub(super) fn allows_range(request: &RangeRequest) -> bool {
-    request.keyspace == SYNOD && request.sort.is_none()
-}
-
-/// Refuses value compares, which would reveal redacted text by bisection.
-fn allows_compare(compare: &Compare) -> bool {
-    compare.keyspace == SYNOD && !matches!(compare.check, KeyCheck::Value(..))
 }
 
 /// Adds an empty entry for each instance whose status or registration `txn` writes.

@@ -124,7 +124,7 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         .as_ref()
         .map(|peers| ClusterView::new(local.local_node(context, peers), pods));
     let console_deps = synod_console::ConsoleDeps {
-        catalog: None,
+        catalog: context.discovery.catalog(),
         cluster_view: cluster_view.clone(),
         deployer: deployer.clone(),
         data_dir: data_dir.path().to_owned(),
@@ -158,12 +158,12 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         let releases = deployer.releases().clone();
         let blobs =
             BlobServer::start(data_dir.path(), peers.clone(), grants.clone(), releases, tasks)?;
-        extra_routes = extra_routes.merge(blobs.routes());
+        extra_routes = extra_routes.merge(blobs.routes()).merge(context.discovery.worker_routes());
         server = Some(ServerDeps {
             store: Arc::clone(store),
             cluster: Arc::clone(&store_handle.cluster),
             grants: grants.clone(),
-            consul: None,
+            consul: context.discovery.keyspace(),
             deployer: deployer.clone(),
         });
         extra_routes = extra_routes.merge(access_routes(Arc::clone(store), peers.clone()));
@@ -192,7 +192,7 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     }
     let version = env!("CARGO_PKG_VERSION");
     let api_deps = synod_http::AdminDependencies {
-        catalog: None,
+        catalog: context.discovery.catalog(),
         kube: kube.as_ref().map(|server| server.client.clone()),
         kube_metrics: kube.as_ref().map(|server| server.metrics.clone()),
         store: Arc::clone(store),
@@ -215,7 +215,9 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         request_stats: request_stats_callback(Arc::clone(view)),
         usage_reader: usage_reader.clone(),
         connections: metrics.clone(),
-        exits_when_idle: options.detached && store_handle.peers.is_none(),
+        exits_when_idle: options.detached
+            && store_handle.peers.is_none()
+            && !context.discovery.is_enabled(),
         extra_routes,
     };
     let api = AdminApi::new(api_deps, front_tasks.clone());

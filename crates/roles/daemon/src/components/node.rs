@@ -91,6 +91,7 @@ impl NodeComponents {
             context.agent_tasks.spawn(TaskKind::long_running("node-liveness"), liveness);
             return Ok(app_server);
         }
+        agent_options.discovery = context.discovery.addresses;
         agent_options.probes = context.probes.clone();
         agent_options.tokens = Some(app_server.tokens().clone());
         agent_options.programs = crate::programs::source(data_dir, store_handle, values.clone());

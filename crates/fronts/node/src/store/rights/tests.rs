@@ -134,3 +134,38 @@ fn drops_reports_of_lost_instances_from_a_batch() {
     let empty = || Op::Txn(Txn::default());
     assert_eq!(filter(batch), Ok(Txn::new(vec![empty(), report("own"), empty()])));
 }
+
+#[test]
+fn limits_worker_in_consul_keyspace() {
+    const CONSUL: KeyspaceId = KeyspaceId::new(9);
+    let enabled = NodeRights { consul: Some(CONSUL), ..rights("a") };
+    let read = |range| Op::Range(RangeRequest::new(CONSUL, range));
+    let put = |key: &str| Op::Put(Put::new(CONSUL, key, ""));
+    let leased =
+        |key: &str, owner| Op::Put(Put::new(CONSUL, key, "").with_lease(rights(owner).lease(1)));
+    let delete = |key: &str| Op::Delete(DeleteRange::new(CONSUL, KeyRange::key(key)));
+    for (op, expected) in [
+        (read(KeyRange::prefix("catalog/")), true),
+        (read(KeyRange::prefix("checks/a\0")), true),
+        (read(KeyRange::prefix("checks/")), false),
+        (read(KeyRange::prefix("acl/")), false),
+        (read(KeyRange::key("kv/a")), false),
+        (read(KeyRange::Span("catalog/".into(), "z".into())), false),
+        (read(KeyRange::From("catalog/".into())), false),
+        (put("catalog/checks/a\0web"), true),
+        (put("catalog/checks/ab\0web"), false),
+        (put("catalog/services/a\0web"), false),
+        (put("checks/a\0web"), false),
+        (put("kv/a"), false),
+        (leased("agents/a", "a"), true),
+        (leased("agents/a", "ab"), false),
+        (leased("catalog/head", "a"), false),
+        (delete("catalog/services/a\0web"), true),
+        (delete("catalog/services/ab\0web"), false),
+        (delete("catalog/head"), false),
+    ] {
+        let mut txn = Txn::new(vec![op]);
+        assert_eq!(enabled.filter(&mut txn, &InstanceOwners::new()).is_ok(), expected, "{txn:?}");
+        assert!(filter(txn).is_err());
+    }
+}
