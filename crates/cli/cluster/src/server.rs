@@ -1,5 +1,7 @@
 //! `synod server`: a member of the store, without apps, agent or gateway.
 
+mod discovery;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +20,8 @@ use synod_server::config::{
 use synod_server::pbft::{ListenOverrides, PbftServerConfig};
 use synod_server::{ServerShutdown, budgets, force, identity};
 use synod_term::Exit;
+
+use self::discovery::DiscoveryArgs;
 
 /// Run one member of a store cluster.
 ///
@@ -68,6 +72,9 @@ pub struct ServerArgs {
     /// --client-cert and --client-ca.
     #[arg(long, value_name = "ADDRESS")]
     listen_metrics: Option<String>,
+
+    #[command(flatten)]
+    discovery: DiscoveryArgs,
 
     /// The URLs at which clients reach this member [default: the --listen-client address]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
@@ -283,6 +290,7 @@ impl ServerArgs {
             listen_metrics: parse(self.listen_metrics.as_deref())?,
             listen_native,
             native_socket: self.native_socket.clone(),
+            discovery: self.discovery.config(client_tls.is_some())?,
             bootstrap_mode: start,
             client_tls,
             peer_tls: self.peer_tls(),

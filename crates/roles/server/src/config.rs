@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use synod_consul::check_exposure;
 use synod_crypto::JoinToken;
 use synod_keyspace::HistoryBudget;
 use synod_member::{InitialCluster, split_url};
@@ -22,6 +23,8 @@ pub struct MemberConfig {
     pub listen_native: Vec<ListenAddress>,
     /// A unix socket for the native protocol.
     pub native_socket: Option<PathBuf>,
+    /// Set if the member serves Consul's API or DNS.
+    pub discovery: Option<DiscoveryConfig>,
     pub advertise_client: Vec<String>,
     pub advertise_peer: Vec<String>,
     pub bootstrap_mode: BootstrapMode,
@@ -41,6 +44,24 @@ pub struct MemberConfig {
     pub feature_level: u32,
     /// The key with which a Raft member signs receipts.
     pub signing_key: Option<PathBuf>,
+}
+
+/// The settings of Consul's API and DNS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiscoveryConfig {
+    pub listen_consul: Vec<ListenAddress>,
+    pub listen_dns: Vec<SocketAddr>,
+    pub datacenter: String,
+    /// `None` if tokens are not checked.
+    pub acl: Option<AclDefault>,
+    pub management_token_file: Option<PathBuf>,
+}
+
+/// The decision for a request that no ACL rule covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AclDefault {
+    Allow,
+    Deny,
 }
 
 /// The way a member with an empty data directory gets its cluster.
@@ -211,6 +232,7 @@ impl MemberConfig {
                 self.check_listener(purpose, listen, tls.as_ref())?;
             }
         }
+        self.check_consul_listeners()?;
         // A metrics port serves no keys, so it needs no client authentication.
         for listen in &self.listen_metrics {
             listen.check_tls("metrics", self.client_tls.as_ref())?;
@@ -225,6 +247,24 @@ impl MemberConfig {
             }
         }
         Ok(self)
+    }
+
+    fn check_consul_listeners(&self) -> Result<(), Failure> {
+        let Some(discovery) = &self.discovery else { return Ok(()) };
+        let denies_by_default = discovery.acl == Some(AclDefault::Deny);
+        for listen in &discovery.listen_consul {
+            listen.check_tls("Consul's API", self.client_tls.as_ref())?;
+            if self.insecure_listen != InsecureListenPolicy::Allow
+                && let Err(risk) = check_exposure(listen.address, listen.is_tls, denies_by_default)
+            {
+                let message = format!(
+                    "{risk}; give --client-cert, --client-key and `--consul-acl deny`, listen on \
+                     127.0.0.1, or pass --insecure-listen if the network is trusted [SYN-0014]"
+                );
+                return Err(Failure::new(FailureKind::Denied, message));
+            }
+        }
+        Ok(())
     }
 
     fn check_listener(

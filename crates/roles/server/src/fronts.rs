@@ -30,13 +30,13 @@ const PROBE_CONNECTIONS_MAX: usize = 256;
 /// All listeners of a server. They are bound and serve probes from the start, and serve clients
 /// once the store is ready.
 pub(crate) struct ServerFronts {
-    tasks: Tasks,
+    pub(crate) tasks: Tasks,
     /// Selects the handler for new connections.
     stage: watch::Sender<StartupStage>,
     /// The host names advertised to clients.
-    host_names: Arc<[String]>,
-    metrics: ConnectionMetrics,
-    client_limit: ConnectionLimit,
+    pub(crate) host_names: Arc<[String]>,
+    pub(crate) metrics: ConnectionMetrics,
+    pub(crate) client_limit: ConnectionLimit,
     tls: Option<ClientPortTls>,
 }
 
@@ -85,6 +85,14 @@ impl ServerFronts {
         servers.into_iter().for_each(|server| server.start(&metrics, tasks));
         let host_names = config.advertise_client.iter().filter_map(|url| host(url)).collect();
         Ok(Self { tasks: tasks.clone(), stage, host_names, metrics, client_limit, tls })
+    }
+
+    /// Binds further listeners that share the client ports' certificates.
+    pub(crate) async fn bind_for_clients(
+        &self,
+        addresses: &[ListenAddress],
+    ) -> Result<Vec<FrontListener>> {
+        bind(addresses, self.tls.as_ref().map(|tls| &tls.listeners)).await
     }
 
     /// Serves the admin API on `socket`, and its diagnostics on the client ports, while the member

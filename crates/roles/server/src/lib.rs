@@ -7,6 +7,7 @@ mod advertised_urls;
 pub mod budgets;
 mod certificates;
 pub mod config;
+mod discovery;
 pub mod force;
 mod fronts;
 pub mod identity;

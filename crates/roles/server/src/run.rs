@@ -22,6 +22,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::certificates::ServerCertificates;
 use crate::config::{EtcdLimits, MemberConfig};
+use crate::discovery::DiscoveryFronts;
 use crate::fronts::ServerFronts;
 use crate::pbft::{PbftServerConfig, read_key};
 use crate::{advertised_urls, budgets, force, identity, pending_join};
@@ -137,6 +138,7 @@ async fn serve(
     let client_tasks = tasks.child();
     // Bind before anything is written, so that a port conflict has no side effects.
     let fronts = ServerFronts::open(config, files_max, &client_tasks).await?;
+    let discovery = DiscoveryFronts::open(config, &fronts).await?;
     let opened = async {
         match pbft {
             Some(pbft) => {
@@ -159,6 +161,8 @@ async fn serve(
         let certificates = certificates.clone();
         member.set_certificate_source(move || certificates.expiries());
     }
+    let serving =
+        serve_clients(config, data_dir, &member, signing_key, &fronts, discovery, &client_tasks);
     let result = tokio::select! {
         biased;
         () = interrupts.next() => Ok(()),
@@ -169,9 +173,7 @@ async fn serve(
             Err(Failure::new(FailureKind::Failed, message).into())
         }
         failure = tasks.failed() => Err(anyhow!("{} failed: {}", failure.task, failure.reason)),
-        failed = serve_clients(config, data_dir, &member, signing_key, &fronts, &client_tasks) => {
-            failed.map(|never| match never {})
-        }
+        failed = serving => failed.map(|never| match never {}),
     };
     systemd::stopping();
     // Disconnect the clients that still wait for the store.
@@ -248,6 +250,7 @@ async fn serve_clients(
     member: &RunningMember,
     signing_key: Option<SigningKey>,
     fronts: &ServerFronts,
+    discovery: Option<DiscoveryFronts>,
     tasks: &Tasks,
 ) -> Result<Infallible> {
     let (store, cluster) = member.handles();
@@ -278,11 +281,14 @@ async fn serve_clients(
     let native = signing_key.into_iter().fold(native, synod_native::NativeFront::with_signer);
     let EtcdLimits { quota_bytes, history, .. } = config.limits;
     if quota_bytes.is_some() || history.is_some() {
-        let work = budgets::set(store, front.keyspace(), quota_bytes, history);
+        let work = budgets::set(Arc::clone(&store), front.keyspace(), quota_bytes, history);
         tasks.spawn(TaskKind::transient("budgets"), work);
     }
     fronts.serve(front, &api, native);
     pending_join::remove(data_dir);
+    if let Some(discovery) = discovery {
+        discovery.serve(store, cluster, fronts).await?;
+    }
     // External tools wait for this exact text.
     tracing::info!(name = config.name, "ready to serve client requests");
     systemd::ready("serving clients");

@@ -72,6 +72,7 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
         feature_level: FEATURE_LEVEL,
         signing_key: None,
         native_socket: None,
+        discovery: None,
         name,
         data_dir,
     }
