@@ -208,6 +208,13 @@ async fn find_instance(
     let target = resolve::existing_service(&apps, arg)?;
     let app = client.app(&target.app).show().await?;
     let services = app.services.iter().filter(|service| service.name == target.service);
+    if services.clone().any(|service| service.external.is_some()) {
+        let message = format!(
+            "{}/{} is external, so Synod runs no instance of it",
+            target.app, target.service
+        );
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
     let reports = services.flat_map(|service| &service.instances);
     let started = reports.filter_map(|report| {
         let status = report.status.as_ref().filter(|status| status.started_ms.is_some())?;

@@ -113,9 +113,11 @@ pub(crate) async fn transition(
         ServiceGoal::Replaced => ("restarting", "has been replaced"),
         ServiceGoal::Stopped => ("stopping", "has stopped"),
     };
+    let mut external = Vec::new();
     for (app, services) in &mut targets {
+        let status = session.with_retry(async || client.app(app).show().await).await?;
         if goal == ServiceGoal::Stopped && services.len() > 1 {
-            sort_dependents_first(&client.app(app).show().await?, services);
+            sort_dependents_first(&status, services);
         }
         let applied = match apps.iter().find(|overview| overview.app == *app) {
             Some(overview) if goal == ServiceGoal::Replaced => {
@@ -141,7 +143,16 @@ pub(crate) async fn transition(
                 }
                 ServiceGoal::Stopped => client.app(app).stop_service(service).await?,
             }
-            session.terminal.info(&format!("{progress_text} {app}/{service}"));
+            let name = format!("{app}/{service}");
+            if status.services.iter().any(|it| it.name == *service && it.external.is_some()) {
+                let effect = if goal == ServiceGoal::Stopped { "no requests" } else { "requests" };
+                session.terminal.info(&format!(
+                    "{name} is external: Synod sends it {effect}, and leaves its instances alone"
+                ));
+                external.push(name);
+            } else {
+                session.terminal.info(&format!("{progress_text} {name}"));
+            }
         }
     }
     let Some(deadline) = deadline else { return Ok(Exit::Success) };
@@ -166,8 +177,9 @@ pub(crate) async fn transition(
             WaitOutcome::Gone if goal == ServiceGoal::Stopped => continue,
             WaitOutcome::Gone => return Ok(Exit::Conflict),
         }
-        for service in services {
-            session.terminal.info(&format!("{app}/{service} {done_text}"));
+        let names = services.iter().map(|service| format!("{app}/{service}"));
+        for name in names.filter(|name| !external.contains(name)) {
+            session.terminal.info(&format!("{name} {done_text}"));
         }
     }
     Ok(Exit::Success)

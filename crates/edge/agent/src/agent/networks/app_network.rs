@@ -86,12 +86,19 @@ impl AppNetwork {
             let known = old().find(|old| old.names.first() == Some(&service.name));
             let aliases = service.container.iter().flat_map(|container| &container.aliases);
             let instances = self.instances.values().filter(|(name, _)| *name == service.name);
+            // Only the gateway knows an external service's instances, so it gets every connection.
+            let external = service.external.as_ref().map(|_| InstanceEntry {
+                slot: 0,
+                address: None,
+                hostname: None,
+                is_ready: true,
+            });
             Some(ServiceEntry {
                 names: [&service.name].into_iter().chain(aliases).cloned().collect(),
                 address: known.map(|known| known.address).or_else(|| unused.next())?,
                 stable_ports: stable_ports(&app.name, service, addresses),
                 is_updating: self.updating.contains(&service.name),
-                instances: instances.map(|(_, entry)| entry.clone()).collect(),
+                instances: instances.map(|(_, entry)| entry.clone()).chain(external).collect(),
             })
         });
         let own_addresses = addresses.iter().filter(|(key, _)| key.app() == app.name);
@@ -155,6 +162,8 @@ mod tests {
         let second = table(&restarted, &format!("{DB}[service.api]\nrun = 'x'")).unwrap();
         assert_eq!(second.services[1], first.services[0]);
         assert_ne!(second.services[0].address, first.services[0].address);
+        let third = table(&restarted, "external.db.consul = 'db'").unwrap();
+        assert!(third.services[0].instances.iter().any(|it| it.is_ready && it.address.is_none()));
     }
 
     #[test]

@@ -22,7 +22,8 @@ impl StoreMirror {
             record.endpoints.iter().filter_map(|it| self.locate_external(app, service, it));
         let endpoints: Vec<_> = located.collect();
         if endpoints.is_empty() {
-            let unreachable = "its instances listen on the loopback address of another node";
+            let unreachable =
+                "it is registered at another node's loopback address, or at its own stable address";
             return Err(record.problem.as_deref().unwrap_or(unreachable));
         }
         Ok(endpoints)
@@ -47,6 +48,14 @@ impl StoreMirror {
                 let (service, instance) = (format!("{app}/{service}"), instance.clone());
                 let target = TunnelTarget::Instance { service, instance, port: address.port() };
                 tunnel_to(self.node_records.get(node)?, target)
+            }
+            // The service's own stable address would forward each request to itself.
+            _ if self
+                .addresses
+                .service_ports(app, service)
+                .any(|(_, it)| it.socket_addr() == *address) =>
+            {
+                return None;
             }
             _ if address.ip().is_loopback() => EndpointAddress::Direct(*address),
             // Like a Pod, another machine may drop packets before its check fails.
