@@ -1,40 +1,50 @@
-//! `synod migrate`: copies a running etcd to a running Synod cluster.
+//! `synod migrate`: copies a running etcd or Consul to a running Synod cluster.
 
 mod access;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
+use synod_migrate::consul::{ConsulEndpoint, ConsulMigration};
 use synod_migrate::{MigrationOptions, MigrationOutcome};
+use synod_operation::{Failure, FailureKind};
 use synod_term::Exit;
 
 use access::{SourceAccess, TargetAccess};
 
-/// Copy the keys and leases of a running etcd to a Synod cluster.
+const DEFAULT_TARGET: &str = "http://127.0.0.1:2379";
+
+/// Copy the keys of a running etcd or Consul to a Synod cluster.
 ///
-/// Copies one revision, then applies every later change until the target has caught up. Nothing is
-/// written to etcd. Users and roles are not copied, and watchers must read again because revisions
-/// change.
+/// From etcd, copies the keys and leases at one revision, then applies every later change until the
+/// target has caught up. Nothing is written to etcd. Users and roles are not copied, and watchers
+/// must read again because revisions change.
 ///
 /// To cut over, run with --follow until both clusters are in sync. Then stop the programs that
 /// write, press Ctrl-C, wait for "everything up to revision N was copied", and start the programs
 /// with the new addresses.
+///
+/// From Consul, copies the keys and their flags once. Sessions, services and tokens are not copied.
 #[derive(Debug, Args)]
 pub struct MigrateArgs {
     /// The members of the source etcd, such as etcd://10.0.0.1:2379,10.0.0.2:2379; write https://
     /// for TLS
-    #[arg(value_name = "etcd://HOST:PORT,...")]
-    source: String,
+    #[arg(value_name = "etcd://HOST:PORT,...", required_unless_present = "from")]
+    source: Option<String>,
+
+    /// The source, in place of the argument: etcd://HOST:PORT or consul://HOST:PORT (consuls:// for TLS)
+    #[arg(long, value_name = "URL", conflicts_with = "source")]
+    from: Option<String>,
 
     #[command(flatten)]
     source_access: SourceAccess,
 
-    /// The client URL of a member of the target cluster
+    /// The client URL of a member of the target cluster; from Consul, its --listen-consul address
     #[arg(
         long,
         env = "SYNOD_ENDPOINT",
         value_name = "URL",
-        default_value = "http://127.0.0.1:2379"
+        default_value = DEFAULT_TARGET
     )]
     to: String,
 
@@ -60,8 +70,17 @@ pub fn run(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
+    let source = args.source.clone().or_else(|| args.from.clone()).unwrap_or_default();
+    if matches!(source.split_once("://"), Some(("consul" | "consuls", _))) {
+        consul_migration(args, source)?.run(&session.terminal).await?;
+        return Ok(Exit::Success);
+    }
+    if args.source_access.source_token_file.is_some() || args.target_access.to_token_file.is_some()
+    {
+        bail!(usage("token files apply only to a consul:// source"));
+    }
     let options = MigrationOptions {
-        source: args.source.clone(),
+        source,
         source_access: args.source_access.access(),
         target_url: args.to.clone(),
         target_access: args.target_access.access(),
@@ -73,4 +92,39 @@ async fn execute(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
         MigrationOutcome::Complete => Exit::Success,
         MigrationOutcome::Interrupted => Exit::Interrupted,
     })
+}
+
+fn consul_migration(args: &MigrateArgs, url: String) -> Result<ConsulMigration> {
+    let access = args.source_access.access();
+    if args.follow {
+        bail!(usage(
+            "--follow applies only to etcd; to copy Consul's later changes, run again with --replace"
+        ));
+    }
+    if access.user.is_some() {
+        bail!(usage("Consul has no users; use --source-token-file"));
+    }
+    if args.to == DEFAULT_TARGET {
+        bail!(usage(
+            "add --to with the target's --listen-consul address, such as http://127.0.0.1:8501"
+        ));
+    }
+    Ok(ConsulMigration {
+        source: ConsulEndpoint {
+            url,
+            access,
+            token_file: args.source_access.source_token_file.clone(),
+        },
+        target: ConsulEndpoint {
+            url: args.to.clone(),
+            access: args.target_access.access(),
+            token_file: args.target_access.to_token_file.clone(),
+        },
+        prefix: args.prefix.clone(),
+        replace: args.replace,
+    })
+}
+
+fn usage(message: &str) -> Failure {
+    Failure::new(FailureKind::Usage, message)
 }

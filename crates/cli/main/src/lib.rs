@@ -158,7 +158,7 @@ enum CliCommand {
     Evidence(LazyArgs<evidence::EvidenceArgs>),
     /// Back up the store, and restore a cluster from a backup
     Snapshot(LazyArgs<snapshot::SnapshotArgs>),
-    /// Copy the keys and leases of a running etcd to a Synod cluster
+    /// Copy the keys of a running etcd or Consul to a Synod cluster
     Migrate(LazyArgs<migrate::MigrateArgs>),
     /// Check the health of a cluster or a data directory
     Doctor(LazyArgs<doctor::DoctorArgs>),

@@ -1,4 +1,5 @@
 //! Copies the keys and leases of a running etcd to a running Synod cluster.
+//! For Consul, see [`consul`].
 //!
 //! The keys are copied at one revision. Later changes are then replayed in order, until the target
 //! is in sync and clients can cut over. An interrupted migration is safe to repeat, because a copy
@@ -9,6 +10,7 @@
 //! as after a restore, and no compare against such a revision can succeed by chance.
 
 mod client;
+pub mod consul;
 mod copy;
 mod follow;
 mod known_revisions;

@@ -27,6 +27,10 @@ pub(super) struct SourceAccess {
     /// The file that contains the password of --source-user
     #[arg(long, value_name = "FILE", requires = "source_user")]
     source_password_file: Option<PathBuf>,
+
+    /// The file that contains a Consul token that can read all keys to copy
+    #[arg(long, value_name = "FILE")]
+    pub(super) source_token_file: Option<PathBuf>,
 }
 
 /// Access to the target cluster, which has no users yet.
@@ -43,6 +47,10 @@ pub(super) struct TargetAccess {
     /// The private key of --to-cert
     #[arg(long, value_name = "FILE", requires = "to_cert")]
     to_key: Option<PathBuf>,
+
+    /// The file that contains a token for the target's Consul API
+    #[arg(long, value_name = "FILE")]
+    pub(super) to_token_file: Option<PathBuf>,
 }
 
 impl SourceAccess {
