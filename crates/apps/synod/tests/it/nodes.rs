@@ -4,6 +4,8 @@ mod access;
 mod apps;
 mod autonomy;
 mod deploying;
+mod discovery;
+mod external;
 mod joining;
 mod observing;
 mod operating;
