@@ -47,9 +47,9 @@ pub(crate) async fn read(
         _ => false,
     };
     if request.is_stale() {
-        catalog.loaded().await?
+        catalog.loaded().await?;
     } else {
-        catalog.sync().await?
+        catalog.sync().await?;
     }
     let mut watch = blocking.is_blocking().then(|| catalog.watch(query.clone()));
     let mut nodes_watch = depends_on_nodes.then(|| catalog.watch(CatalogQuery::Nodes));
