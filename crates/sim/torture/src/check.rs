@@ -4,6 +4,7 @@
 //! alone, however long the history ([`responses`]), and revisions must respect the real-time order
 //! of calls ([`order`]). [`register`] ignores revisions and searches for a linearization instead.
 
+pub(crate) mod indexes;
 pub(crate) mod leases;
 pub(crate) mod locks;
 pub(crate) mod order;
@@ -22,5 +23,7 @@ pub(crate) fn all(prefix: &str, history: &ClientHistory, log: &CommittedLog) -> 
     violations.extend(watches::check(&history.watches, log));
     violations.extend(leases::check(history, log));
     violations.extend(locks::check(&history.locks, log));
+    violations.extend(locks::check(&history.consul.locks, log));
+    violations.extend(indexes::check(&history.consul.reads));
     violations
 }

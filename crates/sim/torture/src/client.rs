@@ -1,5 +1,6 @@
 //! A common client interface over the etcd and native protocols.
 
+pub(crate) mod consul;
 mod coordination;
 pub(crate) mod etcd;
 pub(crate) mod leases;

@@ -29,6 +29,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const CLIENT_PORT: u16 = 2379;
+const CONSUL_PORT: u16 = 8500;
 const PEER_PORT: u16 = 2380;
 const NATIVE_PORT: u16 = 7979;
 /// Added to the ports of an [`ExtraMember`].
@@ -38,6 +39,8 @@ const EXTRA_PORT_OFFSET: u16 = 1000;
 pub(crate) struct ClusterEnv {
     pub(crate) synod: PathBuf,
     pub(crate) consensus: ConsensusProtocol,
+    /// Whether members that start from now on serve Consul's API.
+    pub(crate) serves_consul: bool,
     pub(crate) member_count: usize,
     pub(crate) dir: PathBuf,
     pub(crate) network: MemberNetwork,
@@ -107,6 +110,10 @@ impl ProcessCluster {
         (0..self.env.member_count)
             .map(|index| (format!("{}:{CLIENT_PORT}", address(index)), self.native_address(index)))
             .collect()
+    }
+
+    pub(crate) fn consul_address(&self, index: usize) -> String {
+        format!("{}:{CONSUL_PORT}", self.env.network.address(index))
     }
 
     fn native_address(&self, index: usize) -> String {
@@ -191,6 +198,9 @@ impl ProcessCluster {
             ("--listen-native", NATIVE_PORT),
         ] {
             command.args([flag, &format!("{address}:{}", port + port_offset)]);
+        }
+        if self.env.serves_consul && port_offset == 0 {
+            command.args(["--listen-consul", &self.consul_address(index)]);
         }
         if let Some(clocks) = &self.env.clocks {
             clocks.configure(index, &mut command)?;

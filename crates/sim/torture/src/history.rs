@@ -170,6 +170,24 @@ pub(crate) struct LockRecord {
     pub(crate) guarded: Vec<Serial>,
 }
 
+/// A read of Consul's API.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct IndexRecord {
+    pub(crate) path: String,
+    pub(crate) may_be_stale: bool,
+    pub(crate) sent: Micros,
+    pub(crate) completed: Micros,
+    pub(crate) index: u64,
+    pub(crate) body: String,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct ConsulHistory {
+    /// The token of each is the index of its acquisition.
+    pub(crate) locks: Vec<LockRecord>,
+    pub(crate) reads: Vec<IndexRecord>,
+}
+
 /// The observations of all clients in one round.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ClientHistory {
@@ -180,4 +198,5 @@ pub(crate) struct ClientHistory {
     pub(crate) leases: Vec<LeaseRecord>,
     #[serde(rename = "held")]
     pub(crate) locks: Vec<LockRecord>,
+    pub(crate) consul: ConsulHistory,
 }

@@ -141,7 +141,16 @@ fn create_env(
         .transpose()?;
     let synod: PathBuf = synod.canonicalize().with_context(|| synod.display().to_string())?;
     let clocks = WallClocks::find(dir);
-    Ok(ClusterEnv { synod, consensus, member_count, dir: dir.to_owned(), network, clocks, disk })
+    Ok(ClusterEnv {
+        synod,
+        consensus,
+        serves_consul: false,
+        member_count,
+        dir: dir.to_owned(),
+        network,
+        clocks,
+        disk,
+    })
 }
 
 /// Copies the contents of the small file system used for disk-full faults, which would otherwise

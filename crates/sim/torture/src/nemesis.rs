@@ -50,6 +50,7 @@ impl Nemesis {
         if let Some(synod) = self.upgrade.take() {
             println!("{:7.1} s  upgrade    one member after the other", clock.now() as f64 / 1e6);
             cluster.env.synod = synod;
+            cluster.env.serves_consul = true;
             cluster.rolling_restart().await?;
         }
         while clock.now() < deadline {

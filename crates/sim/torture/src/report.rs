@@ -16,6 +16,8 @@ pub(crate) struct TortureReport {
     watch_reconnects: u32,
     leases: usize,
     locks: usize,
+    consul_locks: usize,
+    pub(crate) consul_reads: usize,
     longest_write_gap: Duration,
     pub(crate) faults: BTreeMap<ClusterFault, u32>,
 }
@@ -37,6 +39,8 @@ impl TortureReport {
         self.watch_reconnects += history.watches.iter().map(|record| record.resumed).sum::<u32>();
         self.leases += history.leases.len();
         self.locks += history.locks.len();
+        self.consul_locks += history.consul.locks.len();
+        self.consul_reads += history.consul.reads.len();
         self.longest_write_gap =
             self.longest_write_gap.max(longest_write_gap(&history.ops, started, ended));
     }
@@ -70,6 +74,13 @@ impl fmt::Display for TortureReport {
             self.watch_events, self.watch_reconnects
         )?;
         writeln!(f, "{} leases and {} locks were held", self.leases, self.locks)?;
+        if self.consul_reads > 0 {
+            writeln!(
+                f,
+                "Consul's clients held {} locks and read {} indexes",
+                self.consul_locks, self.consul_reads
+            )?;
+        }
         writeln!(f, "faults: {}", faults.join(", "))?;
         write!(
             f,

@@ -9,6 +9,7 @@ use anyhow::Context;
 use serde::Serialize;
 use synod_base::Xoshiro256;
 
+use crate::client::consul;
 use crate::client::load::{LoadGenerator, RoundContext};
 use crate::client::native::PbftClients;
 use crate::cluster::{ClusterEnv, ProcessCluster};
@@ -27,10 +28,12 @@ const ROUND_DURATION: Micros = 60_000_000;
 pub(crate) async fn run(
     args: &TortureArgs,
     seed: u64,
-    env: ClusterEnv,
+    mut env: ClusterEnv,
     report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
     let mut rng = Xoshiro256::new(seed);
+    // An earlier release may lack the flag, so its members get it with the upgrade.
+    env.serves_consul = env.consensus == ConsensusProtocol::Raft && args.from.is_none();
     let mut cluster = ProcessCluster::start(env).await.context("failed to start the cluster")?;
     let upgrade = args.from.is_some().then(|| args.synod.canonicalize()).transpose()?;
     let mut nemesis = Nemesis::new(args.faults(), &cluster, upgrade, rng.fork(0));
@@ -54,6 +57,9 @@ pub(crate) async fn run(
             return Ok(violations);
         }
     }
+    if cluster.env.serves_consul && report.consul_reads == 0 {
+        return Ok(vec!["no read of Consul's API succeeded".into()]);
+    }
     stop_and_inspect(&mut cluster).await
 }
 
@@ -75,11 +81,18 @@ async fn run_round(
         rng,
         round.clone(),
     );
+    let consul = pbft.is_none().then(|| {
+        let members = (0..cluster.env.member_count).map(|index| cluster.consul_address(index));
+        tokio::task::spawn_local(consul::run(members.collect(), rng.fork(5), round.clone()))
+    });
     nemesis.run(cluster, clock, round_end).await?;
     cluster.heal()?;
     cluster.wait_until_healthy().await?;
     let ended = clock.now();
-    let (history, last_revision) = load.finish().await?;
+    let (mut history, last_revision) = load.finish().await?;
+    if let Some(consul) = consul {
+        history.consul = consul.await.context("a Consul client panicked")?;
+    }
     report.add(&history, (started, ended));
     let (log, mut violations) = members::compare(cluster, first_revision, last_revision).await?;
     violations.extend(pbft.iter().flat_map(PbftClients::faulty_member_violations));
