@@ -14,6 +14,8 @@ mod op;
 mod plan;
 mod session;
 mod session_lifecycle;
+#[cfg(test)]
+mod tests;
 mod view;
 mod waiters;
 
