@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use synod_catalog::{Catalog, CatalogChange, CatalogError, CatalogRegistration, CheckStatus};
+use synod_catalog::{
+    Catalog, CatalogChange, CatalogError, CatalogRegistration, CatalogView, CheckStatus,
+};
 use synod_store::{
     Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, KeyspaceId, Op, Put, RangeRequest,
     Store,
@@ -11,6 +13,9 @@ use synod_store::{
 
 use crate::status::truncate;
 use crate::{AgentInfo, CheckDefinition, CheckKind, keys};
+
+/// Accepts or refuses a change, given the view that it is planned against.
+type Authorize<'a> = dyn Fn(&CatalogView) -> Result<(), CatalogError> + Sync + 'a;
 
 /// A handle to the checks of all agents.
 #[derive(Clone)]
@@ -46,13 +51,16 @@ impl Checks {
         node: &str,
         registration: CatalogRegistration,
         definitions: &BTreeMap<String, CheckDefinition>,
+        authorize: &Authorize<'_>,
     ) -> Result<(), CatalogError> {
         let puts = definitions.iter().map(|(id, definition)| {
             Op::Put(Put::new(self.keyspace, keys::definition(node, id), keys::encode(definition)))
         });
         let puts: Vec<_> = puts.collect();
         self.catalog
-            .apply_with(node, &registration.into(), &|_| (Vec::new(), puts.clone()))
+            .apply_with(node, &registration.into(), &|view| {
+                authorize(view).map(|()| (Vec::new(), puts.clone()))
+            })
             .await
             .map(drop)
     }
@@ -68,6 +76,7 @@ impl Checks {
         id: &str,
         status: CheckStatus,
         output: &str,
+        authorize: &Authorize<'_>,
     ) -> Result<bool, CatalogError> {
         let key = keys::definition(node, id);
         loop {
@@ -89,7 +98,9 @@ impl Checks {
             let rewrite = Op::Put(Put::new(self.keyspace, key.as_str(), stored.value.clone()));
             if self
                 .catalog
-                .apply_with(node, &change, &|_| (vec![unchanged.clone()], vec![rewrite.clone()]))
+                .apply_with(node, &change, &|view| {
+                    authorize(view).map(|()| (vec![unchanged.clone()], vec![rewrite.clone()]))
+                })
                 .await?
             {
                 return Ok(true);

@@ -198,7 +198,7 @@ impl Monitor {
         let result = self
             .checks
             .catalog
-            .apply_with(&self.node, change, &|_| (compares.clone(), Vec::new()))
+            .apply_with(&self.node, change, &|_| Ok((compares.clone(), Vec::new())))
             .await;
         result.unwrap_or_else(|error| {
             tracing::warn!(node = self.node, check = self.id, %error, "failed to store check result");

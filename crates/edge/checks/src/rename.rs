@@ -33,7 +33,7 @@ impl Checks {
                 .iter()
                 .filter_map(|check| definitions.remove_entry(&check.id))
                 .collect();
-            self.register(&agent.node, registration, &own).await?;
+            self.register(&agent.node, registration, &own, &|_| Ok(())).await?;
             self.catalog.apply(old, &removal).await?;
         }
         self.catalog.apply(old, &CatalogChange::DeregisterNode).await

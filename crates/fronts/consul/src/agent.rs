@@ -2,6 +2,7 @@
 
 mod check_body;
 mod read;
+mod rights;
 mod service_body;
 mod write;
 
@@ -33,10 +34,6 @@ pub(crate) async fn handle(state: &ConsulState, request: &ConsulRequest) -> Agen
         | ("check", _)
         | ("maintenance", "") => {
             request.require_method(&Method::PUT)?;
-            // Rights depend on the records that a change replaces.
-            if state.acl.is_enabled() || (resource, action) != ("service", "register") {
-                state.catalog.sync().await?;
-            }
             let writer = write::AgentWriter { state, request, node: &request.agent.node };
             match (resource, action, id) {
                 ("service", "register", "") => writer.register_service().await,

@@ -94,7 +94,7 @@ impl Catalog {
     /// # Errors
     /// Fails if the change is invalid, or the store fails.
     pub async fn apply(&self, node: &str, change: &CatalogChange) -> Result<(), CatalogError> {
-        self.apply_with(node, change, &|_| (Vec::new(), Vec::new())).await.map(drop)
+        self.apply_with(node, change, &|_| Ok(ExtraTxn::default())).await.map(drop)
     }
 
     /// Like [`apply`](Self::apply), with further conditions and operations in the same transaction.
@@ -102,16 +102,16 @@ impl Catalog {
     /// changes nothing, if one of those conditions fails.
     ///
     /// # Errors
-    /// Fails if the change is invalid, or the store fails.
+    /// Fails if the change is invalid, or `extra` or the store fails.
     pub fn apply_with<'a>(
         &'a self,
         node: &'a str,
         change: &'a CatalogChange,
-        extra: &'a FromView<'a, ExtraTxn>,
+        extra: &'a FromView<'a, Result<ExtraTxn, CatalogError>>,
     ) -> BoxFuture<'a, Result<bool, CatalogError>> {
         Box::pin(async move {
             change.validate(node)?;
-            self.commit(node, change, &|view| Ok(extra(view))).await
+            self.commit(node, change, extra).await
         })
     }
 

@@ -64,11 +64,14 @@ impl Cluster {
         };
         let definition =
             CheckDefinition { kind, deregister_after: Some(5 * MINUTE), output_bytes_max: 100 };
-        self.0.register("A", registration, &[(id.into(), definition)].into()).await.unwrap();
+        self.0
+            .register("A", registration, &[(id.into(), definition)].into(), &|_| Ok(()))
+            .await
+            .unwrap();
     }
 
     async fn update(&self, status: CheckStatus) {
-        self.0.update_ttl("A", "web", status, &"€".repeat(50)).await.unwrap();
+        self.0.update_ttl("A", "web", status, &"€".repeat(50), &|_| Ok(())).await.unwrap();
     }
 
     async fn wait(&self, holds: impl Fn(&CatalogView) -> bool) -> Duration {

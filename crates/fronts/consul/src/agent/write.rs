@@ -1,16 +1,15 @@
-//! Authorizes and commits changes of an agent's node.
+//! Commits changes of an agent's node.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use synod_catalog::{
-    CatalogChange, CatalogCheck, CatalogError, CatalogRegistration, CatalogService, CheckStatus,
+    CatalogChange, CatalogCheck, CatalogRegistration, CatalogService, CatalogView, CheckStatus,
     NodeUpdate, SERF_HEALTH,
 };
-use synod_checks::CheckKind;
-use synod_consul_policy::{Access, Resource};
 
 use super::check_body::{CheckBody, ParsedCheck, parse_status};
+use super::rights::Rights;
 use super::service_body::ServiceBody;
 use super::{AgentResult, MAINTENANCE};
 use crate::error::ConsulError;
@@ -36,8 +35,6 @@ struct TtlUpdate {
 impl AgentWriter<'_> {
     pub(super) async fn register_service(&self) -> AgentResult<()> {
         let (service, checks) = self.request.json::<ServiceBody>()?.parse()?;
-        self.request.authorizer.require(Resource::Service, Access::Write, &service.name)?;
-        self.authorize_owner(&service.id)?;
         self.register(Some(service), checks).await
     }
 
@@ -47,27 +44,24 @@ impl AgentWriter<'_> {
             return Err(ConsulError::bad_request("Missing check name"));
         }
         let check = body.parse(&body.service_id, &body.name, "")?;
-        if !self.authorize_owner(&body.service_id)? {
-            return Err(CatalogError::UnknownService(body.service_id).into());
-        }
         self.register(None, vec![check]).await
     }
 
     pub(super) async fn deregister_service(&self, id: &str) -> AgentResult<()> {
-        if self.authorize_owner(id)? {
-            self.state
-                .catalog
-                .apply(self.node, &CatalogChange::DeregisterService { id: id.into() })
-                .await?;
-        }
-        Ok(())
+        let change = CatalogChange::DeregisterService { id: id.into() };
+        Ok(self
+            .state
+            .catalog
+            .apply_if(self.node, &change, &|view| self.rights(view).owner(id))
+            .await?)
     }
 
     pub(super) async fn deregister_check(&self, id: &str) -> AgentResult<()> {
-        if self.authorize_check(id)? && id != SERF_HEALTH {
+        if id != SERF_HEALTH {
+            let change = CatalogChange::DeregisterCheck { id: id.into() };
             self.state
                 .catalog
-                .apply(self.node, &CatalogChange::DeregisterCheck { id: id.into() })
+                .apply_if(self.node, &change, &|view| self.rights(view).check(id))
                 .await?;
         }
         Ok(())
@@ -86,9 +80,8 @@ impl AgentWriter<'_> {
                 (parse_status(&update.status)?, update.output)
             }
         };
-        if self.authorize_check(id)?
-            && self.state.checks.update_ttl(self.node, id, status, &output).await?
-        {
+        let authorize = |view: &CatalogView| self.rights(view).check(id);
+        if self.state.checks.update_ttl(self.node, id, status, &output, &authorize).await? {
             return Ok(());
         }
         // Clients register again when they get this status and text.
@@ -104,7 +97,11 @@ impl AgentWriter<'_> {
             .param("enable")
             .ok_or_else(|| ConsulError::bad_request("Missing value for enable"))?;
         let enable = self.request.flag("enable")?;
-        if !self.authorize_owner(service_id)? {
+        let catalog = &self.state.catalog;
+        let authorize = |view: &CatalogView| self.rights(view).owner(service_id);
+        catalog.sync().await?;
+        authorize(&catalog.view())?;
+        if !service_id.is_empty() && catalog.view().instance(self.node, service_id).is_none() {
             return Err(ConsulError::not_found(format!(
                 "No service registered with ID {service_id:?}"
             )));
@@ -121,7 +118,7 @@ impl AgentWriter<'_> {
             return self.deregister_check(&id).await;
         }
         // The first reason stays.
-        if self.authorize_check(&id)? {
+        if catalog.view().check(self.node, &id).is_some() {
             return Ok(());
         }
         let default_reason = format!(
@@ -137,7 +134,7 @@ impl AgentWriter<'_> {
             ..CatalogCheck::default()
         };
         let registration = CatalogRegistration { checks: vec![check], ..Default::default() };
-        Ok(self.state.catalog.apply(self.node, &registration.into()).await?)
+        Ok(catalog.apply_if(self.node, &registration.into(), &authorize).await?)
     }
 
     async fn register(
@@ -160,51 +157,20 @@ impl AgentWriter<'_> {
                     "The check ID {id:?} is reserved; choose another"
                 )));
             }
-            self.authorize_check(id)?;
-            if let CheckKind::Alias { node, service_id } = &definition.kind {
-                self.authorize_alias(node, service_id)?;
-            }
             definitions.insert(id.clone(), definition);
             registration.checks.push(check);
         }
-        Ok(self.state.checks.register(self.node, registration, &definitions).await?)
-    }
-
-    /// Requires the right to change a service, or the node if `service_id` is empty. Returns whether
-    /// it exists.
-    fn authorize_owner(&self, service_id: &str) -> AgentResult<bool> {
-        let view = self.state.catalog.view();
-        let (resource, name) = match view.instance(self.node, service_id) {
-            Some(instance) => (Resource::Service, instance.service.name.as_str()),
-            None if service_id.is_empty() => (Resource::Node, self.node),
-            None => return Ok(false),
+        let authorize = |view: &CatalogView| {
+            self.rights(view).registration(&registration, definitions.values())
         };
-        self.request.authorizer.require(resource, Access::Write, name)?;
-        Ok(true)
+        Ok(self
+            .state
+            .checks
+            .register(self.node, registration.clone(), &definitions, &authorize)
+            .await?)
     }
 
-    /// Requires the right to change a check. Returns whether it exists.
-    fn authorize_check(&self, id: &str) -> AgentResult<bool> {
-        let owner =
-            self.state.catalog.view().check(self.node, id).map(|check| check.service_id.clone());
-        owner.map_or(Ok(false), |owner| self.authorize_owner(&owner))
-    }
-
-    /// An alias reveals its target's health, so it needs the right to read that. The name of a
-    /// missing service is unknown, and is taken to be its id.
-    fn authorize_alias(&self, node: &str, service_id: &str) -> AgentResult<()> {
-        let (authorizer, view) = (&self.request.authorizer, self.state.catalog.view());
-        if !node.is_empty() {
-            authorizer.require(Resource::Node, Access::Read, node)?;
-        }
-        if !service_id.is_empty() {
-            let target = view.instance(if node.is_empty() { self.node } else { node }, service_id);
-            authorizer.require(
-                Resource::Service,
-                Access::Read,
-                target.map_or(service_id, |it| &it.service.name),
-            )?;
-        }
-        Ok(())
+    fn rights<'a>(&'a self, view: &'a CatalogView) -> Rights<'a> {
+        Rights { authorizer: &self.request.authorizer, view, node: self.node }
     }
 }
