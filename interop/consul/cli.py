@@ -23,7 +23,7 @@ def run(harness: Harness) -> str:
     services(first, second)
     lock([first, second, third])
     watch(first, second)
-    return "kv, export and import in both directions, migrate, catalog, services, members, maint, lock and watch"
+    return "kv, export and import in both directions, catalog, services, members, maint, lock and watch"
 
 
 def kv(writer: Cli, reader: Cli) -> None:

@@ -85,9 +85,9 @@ def diff(ours: Any, theirs: Any, place: str) -> Iterator[str]:
         yield f"{place}: Synod {ours!r}, Consul {theirs!r}"
 
 
-def diff_responses(request: Request, ours: Response, theirs: Response) -> Iterator[str]:
+def diff_responses(ours: Response, theirs: Response) -> Iterator[str]:
     if ours.status != theirs.status:
-        if not differences.allows_status(request.path, ours.status, theirs.status):
+        if not differences.allows_status(ours.status, theirs.status):
             yield f"status: Synod {ours.status} {ours.body!r}, Consul {theirs.status} {theirs.body!r}"
     elif not differences.is_error_text(theirs):
         yield from diff(ours.body, theirs.body, "body")
@@ -100,9 +100,8 @@ class Comparison:
     def __init__(self, harness: Harness) -> None:
         self.harness = harness
         self.synod, self.consul = harness.cluster(1)[0], harness.cluster(1, consul=True)[0]
-        # Consul's agent completes its node's record some time after it starts.
-        for server in [self.consul, self.synod][: 1 + harness.against_consul]:
-            wait_for_node(server)
+        # Wait for the agent's first full sync, which would run concurrently with the requests.
+        wait_for(lambda: bool(self.consul.get("/v1/catalog/nodes")[0]["TaggedAddresses"]), True)
         self.count = 0
         self.failures: dict[str, str] = {}
         self.reset()
@@ -114,7 +113,7 @@ class Comparison:
         """Records the first failure at each endpoint and field."""
         self.count += 1
         responses = [side.send(request, step) for side, request in zip(self.sides, requests, strict=True)]
-        found = list(diff_responses(requests[0], *responses))
+        found = list(diff_responses(*responses))
         for text in found:
             kind = f"{re.split('[/?]', requests[0].path)[:4]} {text.split(':')[0]}"
             self.failures.setdefault(kind, f"{context}: {requests[0]}\n    {text[:600]}")
@@ -130,10 +129,6 @@ class Comparison:
             for path in state if requests[0].method != "GET" else []:
                 if not self.agrees([Request("GET", path)] * 2, step, f"{context}, after {requests[0]}"):
                     return
-
-
-def wait_for_node(server: Server) -> None:
-    wait_for(lambda: bool(server.get("/v1/catalog/nodes")[0]["TaggedAddresses"]), True)
 
 
 def run(harness: Harness) -> str:

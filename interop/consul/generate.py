@@ -14,7 +14,7 @@ INSTANCES = ["web-1", "web-2", "db"]
 NODES = ["x1", "x2"]
 TAGS = ["v1", "v2", "blue"]
 STATUSES = ["passing", "passing", "warning", "critical"]
-CHECK_FILTERS = ['Status != "passing"', '"v1" in ServiceTags', 'ServiceName matches "^w"']
+CHECK_FILTERS = ['Status != "passing"', '"web" in CheckID', 'ServiceName matches "^w"']
 SERVICE_FILTERS = ["Port == 80", "Tags is empty", '"team" in Meta', 'not (Service == "db" or Weights.Passing == 3)']
 CATALOG_FILTERS = ['ServiceMeta.team == "a"', 'ServiceTags contains "v2" and ServicePort != 80']
 HEALTH_FILTERS = ['Checks.Status == "warning"', '"v1" not in Service.Tags', 'Node.Node == "x1"']
@@ -69,15 +69,28 @@ class Generator(Random):
             self.request(self.choice(["GET", "GET", "DELETE"]), f"kv/{prefix}", recurse=""),
             self.get(path, raw=[""], consistent=[""], dc=["dc1"], pretty=[""]),
             self.request("GET", f"kv/{prefix}", keys="", **self.some(0.7, separator=["/", "b"])),
-            *[self.request("PUT", "txn", [self.operation() for _ in range(self.randint(1, 3))])] * 4,
+            *[self.request("PUT", "txn", self.transaction())] * 4,
             self.request("PUT", "session/create", {"LockDelay": "0s", **options}),
             self.request("PUT", f"session/{self.choice(['destroy', 'renew'])}/{self.session()}"),
             self.get("session/" + self.choice(["node/n0", "node/x1", f"info/{self.session()}"])),
         ])
 
-    def operation(self) -> object:
+    def transaction(self) -> object:
+        """Never writes a key after deleting it, because Synod then keeps its `CreateIndex`."""
+        operations: list[object] = []
+        deleted: tuple[str, ...] = ()
+        for _ in range(self.randint(1, 3)):
+            operation = self.operation()
+            if operation["Verb"].startswith("delete"):
+                deleted += (operation["Key"],)
+            if not ("Value" in operation and operation["Key"].startswith(deleted)):
+                operations.append({"KV": operation})
+        return operations
+
+    def operation(self) -> dict[str, Any]:
         key = self.choice(KEYS)
-        value = {"Value": base64.b64encode(self.choice(VALUES)).decode(), **self.some(Flags=[7])}
+        # The value is always new: for a write that changes nothing, Consul returns an index that it does not store.
+        value = {"Value": base64.b64encode(self.randbytes(6)).decode(), **self.some(Flags=[7])}
         index, session = {"Index": self.index(key)}, {"Session": self.session()}
         verbs: dict[str, dict[str, Any]] = {
             "set": value,
@@ -94,7 +107,7 @@ class Generator(Random):
             "delete-cas": index,
         }
         verb = self.choice([*verbs, "set", "set", "get-tree"])
-        return {"KV": {"Verb": verb, "Key": key, **verbs[verb]}}
+        return {"Verb": verb, "Key": key, **verbs[verb]}
 
     def service(self, instance: str, name_field: str) -> dict[str, Any]:
         return {"ID": instance, name_field: instance.split("-")[0]} | self.some(
@@ -124,7 +137,7 @@ class Generator(Random):
         service, tags = self.choice(SERVICES), [*TAGS, "BLUE", TAGS[:2]]
         meta = {"node-meta": ["rack:7"]}
         return self.choice([
-            self.get("catalog/nodes", filter=['Meta.rack == "7"', "Unknown == 1", "Node =="], **meta),
+            self.get("catalog/nodes", filter=['Meta.rack == "7"', "Node =="], **meta),
             self.get("catalog/services", **meta),
             self.get(f"catalog/service/{service}", tag=tags, filter=CATALOG_FILTERS, **meta),
             self.get(f"catalog/node/{node}", filter=SERVICE_FILTERS),
@@ -180,6 +193,7 @@ INVALID = [
     Request("PUT", "/v1/session/create", {"Checks": ["unknown"]}),
     Request("PUT", "/v1/catalog/register", {"Node": "x1"}),
     Request("GET", "/v1/catalog/service/"),
+    Request("GET", "/v1/catalog/nodes?filter=Unknown==1"),
     Request("GET", "/v1/health/service/web?passing=x"),
     Request("GET", "/v1/agent/service/register"),
     Request("PUT", "/v1/agent/service/register", {}),

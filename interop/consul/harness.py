@@ -122,7 +122,7 @@ class Harness:
 
     def _synod_command(self, n: int, ports: list[int], acl: bool) -> list[str | Path]:
         members = ",".join(f"n{i}=http://127.0.0.1:{port + 2}" for i, port in enumerate(ports))
-        flags = [f"--name=n{n}", f"--initial-cluster={members}", *(["--consul-acl"] if acl else [])]
+        flags = [f"--name=n{n}", f"--initial-cluster={members}", *(["--consul-acl=deny"] if acl else [])]
         for offset, listener in enumerate(["consul", "dns", "peer", "client"]):
             flags.append(f"--listen-{listener}=127.0.0.1:{ports[n] + offset}")
         return [self.synod, f"--data-dir=data-{ports[n]}", "server", *flags]
