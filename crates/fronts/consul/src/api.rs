@@ -141,7 +141,7 @@ async fn create_keyspace(store: &dyn Store) -> Result<KeyspaceId, Error> {
     loop {
         match store.create_keyspace(KEYSPACE, 0).await {
             Err(Error::Busy | Error::Unknown { .. } | Error::Unreachable { .. }) => {
-                backoff.wait().await
+                backoff.wait().await;
             }
             result => return result,
         }
