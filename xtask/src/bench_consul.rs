@@ -17,9 +17,11 @@ pub(crate) struct BenchConsulOptions {
     consul: Option<PathBuf>,
 }
 
-pub(crate) fn run(root: &Path, options: BenchConsulOptions) -> anyhow::Result<()> {
-    let consul =
-        options.consul.unwrap_or_else(|| interop::clients_dir(root).join("consul/bin/consul"));
+pub(crate) fn run(root: &Path, options: &BenchConsulOptions) -> anyhow::Result<()> {
+    let consul = options
+        .consul
+        .clone()
+        .unwrap_or_else(|| interop::clients_dir(root).join("consul/bin/consul"));
     ensure!(
         consul.is_file(),
         "{} is missing; run interop/install.sh or pass --consul",
