@@ -261,7 +261,7 @@ impl<'a> KvPlanner<'a> {
         match entry {
             Some(entry) => ops.push(put(ENTRIES, entry.encoded.clone(), lease)),
             None => {
-                ops.extend([delete(ENTRIES), put(KEY_TOMBSTONES, Bytes::from(&[FORMAT]), lease)])
+                ops.extend([delete(ENTRIES), put(KEY_TOMBSTONES, Bytes::from(&[FORMAT]), lease)]);
             }
         }
     }
