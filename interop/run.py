@@ -126,7 +126,7 @@ def consul_suites(synod, clients):
         "go": [clients / "consul-client"],
         "listeners": [clients / "consul", *(shutil.which(name) or name for name in ("curl", "openssl"))],
         "dig": [shutil.which("dig") or "dig"],
-        **{name: [clients / "consul"] for name in ("differential", "cli", "prometheus", "traefik")},
+        **{name: [clients / "consul"] for name in ("differential", "cli", "moving", "prometheus", "traefik")},
     }.items():
         yield f"consul-{name}", [*needs, shutil.which("ip") or "ip"], partial(run, name)
 

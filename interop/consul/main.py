@@ -15,6 +15,7 @@ import compare
 import consumers
 import dig
 import listeners
+import moving
 from harness import Harness
 
 SUITES = {
@@ -23,6 +24,7 @@ SUITES = {
     "dig": dig.run,
     "go": consumers.go_client,
     "listeners": listeners.run,
+    "moving": moving.run,
     "patroni": consumers.patroni,
     "prometheus": consumers.prometheus,
     "spring": consumers.spring,
