@@ -62,12 +62,15 @@ fn service(reader: &CatalogReader<'_>) -> Result<ConsulResponse, ConsulError> {
     }))
 }
 
+/// Lists each node's checks by ID, as Consul does.
 fn service_checks(reader: &CatalogReader<'_>) -> Result<ConsulResponse, ConsulError> {
-    reader.list(reader.instances().into_iter().flat_map(
-        |instance @ CatalogInstance { node, .. }| {
-            instance.service_checks().map(|check| CheckJson::new(&node.name, check))
-        },
-    ))
+    let instances = reader.instances();
+    reader.list(instances.chunk_by(|a, b| a.node.name == b.node.name).flat_map(|on_node| {
+        let mut checks: Vec<_> =
+            on_node.iter().copied().flat_map(CatalogInstance::service_checks).collect();
+        checks.sort_by(|a, b| a.id.cmp(&b.id));
+        checks.into_iter().map(move |check| CheckJson::new(&on_node[0].node.name, check))
+    }))
 }
 
 fn checks(
