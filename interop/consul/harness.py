@@ -10,7 +10,8 @@ from http.client import HTTPConnection, HTTPException, HTTPMessage
 from pathlib import Path
 from typing import Any
 
-TIMEOUT = 90
+# On a busy machine, the Spring app alone takes 90 seconds to start.
+TIMEOUT = 240
 
 
 def expect(actual: object, expected: object) -> None:

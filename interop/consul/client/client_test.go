@@ -192,6 +192,8 @@ func TestChecks(t *testing.T) {
 	check(agent.DisableServiceMaintenance("http"))
 	code.Store(http.StatusTooManyRequests)
 	waitForStatus(t, "http", api.HealthWarning)
+	// An agent responds from its own state, which can be behind the second server's until a consistent read.
+	result(first.Health().Checks("http", consistent))
 	equal(t, result(agent.AgentHealthServiceByName("http")), api.HealthWarning)
 	server.Close()
 	waitForStatus(t, "alias", api.HealthCritical)
