@@ -148,5 +148,7 @@ pub(crate) fn parse_url(url: &str) -> Result<(Uri, Origin), String> {
         };
         Some((uri, origin?))
     });
-    parsed.ok_or_else(|| format!("{url:?} is not an http:// or https:// URL"))
+    parsed.ok_or_else(|| {
+        format!("{url:?} is not an http:// or https:// URL; percent-encode spaces and quotes")
+    })
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use http::header::{ACCEPT, AUTHORIZATION, HOST, LOCATION, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, HOST, LOCATION, USER_AGENT};
 use http::{Request, StatusCode, Uri};
 use http_body_util::BodyExt;
 use synod_catalog::CheckStatus;
@@ -128,11 +128,21 @@ fn build_request(target: &HttpTarget, uri: &Uri) -> ProbeResult<Request<ClientBo
     // Services exclude checks from their logs by this name.
     headers.entry(USER_AGENT).or_insert("Consul Health Check".parse()?);
     headers.entry(ACCEPT).or_insert("text/plain, text/*, */*".parse()?);
+    // Some servers return 411 without a length, even if the body is empty.
+    if matches!(target.method.as_str(), "PATCH" | "POST" | "PUT") {
+        headers.insert(CONTENT_LENGTH, target.body.len().into());
+    }
     if let Some(credentials) = credentials {
-        let value = format!("Basic {}", BASE64_STANDARD.encode(credentials));
+        let value = format!("Basic {}", BASE64_STANDARD.encode(percent_decode(credentials)));
         headers.entry(AUTHORIZATION).or_insert(value.parse()?);
     }
     Ok(request)
+}
+
+fn percent_decode(text: &str) -> String {
+    // These characters are special only in forms.
+    let name = text.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
+    form_urlencoded::parse(name.as_bytes()).map(|(name, _)| name).collect()
 }
 
 /// Returns `user:password`, and `host:port`.
@@ -150,10 +160,10 @@ fn redirect(mut target: HttpTarget, status: StatusCode, location: &str) -> Probe
     let directory = uri.path().rsplit_once('/').unwrap_or_default().0;
     target.url = match location.as_bytes() {
         [b'/', b'/', ..] => format!("{scheme}:{location}"),
-        [b'/', ..] => format!("{base}{location}"),
+        [b'/', ..] => base + &remove_dot_segments(location),
         [b'?', ..] => format!("{base}{}{location}", uri.path()),
         _ if parse_url(location).is_ok() => location.into(),
-        _ => format!("{base}{directory}/{location}"),
+        _ => base + &remove_dot_segments(&format!("{directory}/{location}")),
     };
     let (_, next) = parse_url(&target.url)?;
     if next.host != origin.host {
@@ -168,6 +178,20 @@ fn redirect(mut target: HttpTarget, status: StatusCode, location: &str) -> Probe
         (target.method, target.body) = ("GET".into(), String::new());
     }
     Ok(target)
+}
+
+/// Resolves `.` and `..` in an absolute path, which may have a query (RFC 3986, section 5.2.4).
+fn remove_dot_segments(target: &str) -> String {
+    let (path, query) = target.split_at(target.find(['?', '#']).unwrap_or(target.len()));
+    let mut segments = Vec::new();
+    for segment in path.split_inclusive('/').skip(1) {
+        match segment.trim_end_matches('/') {
+            "." => {}
+            ".." => _ = segments.pop(),
+            _ => segments.push(segment),
+        }
+    }
+    format!("/{}{query}", segments.concat())
 }
 
 #[cfg(test)]

@@ -102,6 +102,42 @@ async fn grpc_with_an_untrusted_certificate_needs_skip_verify() {
     assert_eq!(status, Passing, "{output}");
 }
 
+fn request(target: &HttpTarget) -> Request<ClientBody> {
+    build_request(target, &parse_url(&target.url).unwrap().0).unwrap()
+}
+
+#[test]
+fn credentials_are_percent_decoded() {
+    let request = request(&get("http://u:p%40+&=@a.test/"));
+    let expected = format!("Basic {}", BASE64_STANDARD.encode("u:p@+&="));
+    assert_eq!(request.headers()[AUTHORIZATION], expected);
+}
+
+#[test]
+fn empty_post_has_a_length() {
+    let request = request(&HttpTarget { method: "POST".into(), ..get("http://a.test/") });
+    assert_eq!(request.headers()["content-length"], "0");
+}
+
+#[test]
+fn unescaped_url_is_refused_with_a_remedy() {
+    assert!(parse_url("http://a.test/b c").unwrap_err().contains("percent-encode"));
+}
+
+#[test]
+fn redirects_resolve_dot_segments() {
+    for (location, path) in [
+        ("../d?e/../f", "/d?e/../f"),
+        ("./d", "/b/d"),
+        (".", "/b/"),
+        ("../../..", "/"),
+        ("/d//e", "/d//e"),
+    ] {
+        let target = redirect(get("http://a.test/b/c"), StatusCode::FOUND, location).unwrap();
+        assert_eq!(target.url, format!("http://a.test{path}"));
+    }
+}
+
 #[test]
 fn redirects_stay_on_the_host() {
     let follow = |location| redirect(get("https://a.test/b/c"), StatusCode::FOUND, location).ok();
