@@ -40,6 +40,11 @@ impl<'de> Deserializer<'de> for LenientValue {
         if self.0.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
+    /// Go decodes `null` in a list or map of strings as an empty string.
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.0.is_null() { visitor.visit_str("") } else { self.deserialize_any(visitor) }
+    }
+
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -67,7 +72,7 @@ impl<'de> Deserializer<'de> for LenientValue {
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str bytes byte_buf unit unit_struct
         seq tuple tuple_struct map identifier ignored_any
     }
 }
@@ -163,6 +168,12 @@ mod tests {
         assert_eq!((&*decoded.service_id, decoded.flags), ("a", u64::MAX));
         assert_eq!(decoded.meta["Service_ID"], "b");
         assert_eq!(decoded.children.unwrap()[0].service_id, "c");
+    }
+
+    #[test]
+    fn null_in_a_list_or_map_is_an_empty_string() {
+        assert_eq!(decode::<Vec<String>>(b"[null]").unwrap(), [""]);
+        assert_eq!(decode::<Example>(br#"{"Meta":{"a":null}}"#).unwrap().meta["a"], "");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! A parsed request.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -43,9 +44,10 @@ impl ConsulRequest {
     ) -> Result<Self, ConsulError> {
         let (head, body) = request.into_parts();
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
+        let path = merge_key_slashes(&head.method, head.uri.path())?;
         let mut request = Self {
             method: head.method,
-            full_path: decode_path(head.uri.path()).ok_or_else(|| {
+            full_path: decode_path(&path).ok_or_else(|| {
                 ConsulError::bad_request("The path must be percent-encoded UTF-8; write % as %25")
             })?,
             query: query.into_owned().collect(),
@@ -188,6 +190,21 @@ fn header_token(headers: &HeaderMap) -> Option<&str> {
         let (scheme, token) = header(headers, AUTHORIZATION.as_str())?.split_once(' ')?;
         scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
     })
+}
+
+/// Merges repeated slashes in a read of keys, as Consul does with a redirect. A write is refused,
+/// because deleting the tree `a/$UNSET/` must not delete `a/`.
+fn merge_key_slashes<'a>(method: &Method, path: &'a str) -> Result<Cow<'a, str>, ConsulError> {
+    if !path.starts_with("/v1/kv/") || !path.contains("//") {
+        return Ok(path.into());
+    }
+    if method != Method::GET {
+        return Err(ConsulError::bad_request(
+            "The key has a leading or repeated slash; remove it, or write it as %2F",
+        ));
+    }
+    let segments = path.split_inclusive('/').filter(|segment| *segment != "/");
+    Ok(std::iter::once("/").chain(segments).collect())
 }
 
 fn decode_path(path: &str) -> Option<String> {

@@ -37,6 +37,18 @@ async fn keys_are_written_listed_and_deleted() {
 }
 
 #[tokio::test]
+async fn extra_slashes_are_ignored_in_reads_and_refused_in_writes() {
+    let f = Fixture::start().await;
+    f.put("/v1/kv/a/b", "1").await;
+    f.put("/v1/kv/%2Fa/b", "2").await;
+    assert_eq!(f.get("/v1/kv//a///b?raw").await.body, "1");
+    assert_eq!(f.get("/v1/kv/%2Fa/b?raw").await.body, "2");
+    assert_eq!(f.put("/v1/kv//c", "").await.status, 400);
+    assert_eq!(f.delete("/v1/kv/a//?recurse").await.status, 400);
+    assert_eq!(f.get("/v1/kv//?keys").await.json(), json!(["/a/b", "a/b"]));
+}
+
+#[tokio::test]
 async fn largest_transaction_is_atomic() {
     let f = Fixture::start().await;
     // As on a server, the announcement raises the feature level, and with it the store's limits.
