@@ -12,7 +12,7 @@ use synod_consul::{
     AclConfig, DEFAULT_DATACENTER, check_exposure, parse_datacenter, read_management_token,
 };
 use synod_crypto::{ClientAuth, server_config};
-use synod_datadir::DataDir;
+use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{self, Durability};
 use tokio_rustls::rustls::ServerConfig;
@@ -50,7 +50,17 @@ pub(crate) struct ConsulListener {
 impl DiscoveryOptions {
     /// Returns `None` if neither listener is configured.
     pub(crate) fn resolve(&self, data_dir: &DataDir) -> Result<Option<DiscoverySettings>> {
-        Ok(self.or(&Self::load(data_dir)?).parse()?)
+        let Some(settings) = self.or(&Self::load(data_dir)?).parse()? else { return Ok(None) };
+        if let StoreChoice::External(url) = StoreChoice::load(data_dir)?
+            && url.is_etcd()
+        {
+            let message = format!(
+                "Consul's API and DNS are not available with an etcd:// store; set {LISTEN_CONSUL} \
+                 and {LISTEN_DNS} to empty values, or use another store"
+            );
+            return Err(Failure::new(FailureKind::Usage, message).into());
+        }
+        Ok(Some(settings))
     }
 
     /// Saves the configured values for the next daemon.
