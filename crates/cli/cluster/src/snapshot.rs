@@ -22,7 +22,7 @@ use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPE
 use synod_operation::{Failure, FailureKind};
 use synod_peers::NodeSettings;
 use synod_secrets::BackupSecrets;
-use synod_server::restored::{mark_sagas_restored, revisions_to_skip};
+use synod_server::restored::{mark_sagas_restored, revisions_to_skip, skip_revisions};
 use synod_server::{authority_file, issue_certificate, save_name};
 use synod_term::{Exit, OutputFormat, Table};
 
@@ -326,7 +326,7 @@ fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec
         }
     };
     if skip > 0 {
-        backup.skip_revisions(skip);
+        skip_revisions(backup, skip)?;
     }
     Ok(warnings)
 }

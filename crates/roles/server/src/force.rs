@@ -21,7 +21,7 @@ use synod_sys::lock::LockFile;
 
 use crate::config::MemberConfig;
 use crate::identity::{self, authority_file, non_member_security};
-use crate::restored::{mark_sagas_restored, revisions_to_skip};
+use crate::restored::{mark_sagas_restored, revisions_to_skip, skip_revisions};
 use report::{CertificateIssuer, ForceReport};
 
 /// Forces a new cluster if the flag is set and has not been applied before. Runs at every start, to
@@ -114,7 +114,7 @@ fn restore(staged: &DataDir, mut backup: Backup, bootstrap: ClusterBootstrap) ->
     for warning in mark_sagas_restored(&mut backup)? {
         tracing::warn!("{warning}");
     }
-    backup.skip_revisions(revisions_to_skip(SystemTime::now()));
+    skip_revisions(&mut backup, revisions_to_skip(SystemTime::now()))?;
     Ok(synod_member::restore(&staged.store(), backup, bootstrap)?)
 }
 

@@ -12,12 +12,36 @@ const SKIP_EPOCH: Duration = Duration::from_secs(1_735_689_600);
 /// More than a store writes on average, and few enough that positions stay below 2^53 for hundreds of restores.
 const SKIPPED_PER_SECOND: f64 = 100_000.0;
 
+/// The keys whose revisions are the indexes of Consul's lists and missing entries. Their values are
+/// not read. `catalog/head` must be the catalog's newest key.
+const CONSUL_INDEX_KEYS: [&str; 5] =
+    ["acl/index", "kv/floor", "sessions/floor", "catalog/floor", "catalog/head"];
+
 /// Returns the number of revisions that a restore skips, so that it reuses none that clients have
 /// seen. The number grows with time, so it also covers the writes since any earlier restore of the
 /// same store.
 pub fn revisions_to_skip(now: SystemTime) -> u64 {
     let elapsed = now.duration_since(UNIX_EPOCH + SKIP_EPOCH).unwrap_or_default();
     REVISIONS_SKIPPED + (elapsed.as_secs_f64() * SKIPPED_PER_SECOND) as u64
+}
+
+/// Skips `count` revisions, and then writes Consul's records again, so that no index is lower than
+/// one that a client has seen.
+///
+/// A floor alone would not do: clients expect a key's `ModifyIndex` to equal its query's index.
+pub fn skip_revisions(backup: &mut Backup, count: u64) -> Result<(), Error> {
+    backup.skip_revisions(count);
+    let state = backup.state_mut();
+    let Some((keyspace, _)) = state.names().find(|(_, name)| *name == synod_consul::KEYSPACE)
+    else {
+        return Ok(());
+    };
+    for kv in state.range(&RangeRequest::new(keyspace, KeyRange::all()))?.kvs {
+        state.put_initial(keyspace, &kv.key, kv.value.clone())?;
+    }
+    CONSUL_INDEX_KEYS
+        .into_iter()
+        .try_for_each(|key| state.put_initial(keyspace, &key.into(), "".into()))
 }
 
 /// Makes restored sagas wait for an operator, because the old cluster may have continued them after

@@ -9,6 +9,7 @@ use synod_testkit::reserved_address;
 
 use super::{TestCluster, TestNode, wait_until};
 use crate::home::{CliOutput, WAIT_TIMEOUT, get};
+use crate::process_cluster::ProcessCluster;
 
 const TOKEN: &str = "a-management-token";
 const APP: &str = r#"
@@ -33,7 +34,7 @@ impl Listeners {
         Self { api, dns }
     }
 
-    fn send(&self, method: &str, path: &str, body: &str) -> (u16, String) {
+    fn send_raw(&self, method: &str, path: &str, body: &str) -> String {
         let (mut stream, mut response) = (connect(self.api), String::new());
         let headers = format!(
             "host: localhost\r\nauthorization: Bearer {TOKEN}\r\ncontent-length: {}",
@@ -41,6 +42,17 @@ impl Listeners {
         );
         write!(stream, "{method} /v1/{path} HTTP/1.0\r\n{headers}\r\n\r\n{body}").unwrap();
         stream.read_to_string(&mut response).unwrap();
+        response
+    }
+
+    fn index(&self, path: &str) -> u64 {
+        let response = self.send_raw("GET", path, "").to_lowercase();
+        let index = response.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
+        index.expect(&response).parse().unwrap()
+    }
+
+    fn send(&self, method: &str, path: &str, body: &str) -> (u16, String) {
+        let response = self.send_raw(method, path, body);
         (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.into())
     }
 
@@ -115,18 +127,46 @@ fn remembers_settings_and_rejects_bad_ones() {
 }
 
 #[test]
-fn restore_keeps_locks_and_reuses_no_index() {
+fn etcd_and_pbft_stores_are_refused() {
+    let cluster = ProcessCluster::new(1);
+    let node = TestNode::new("s1");
+    node.manifest("app.toml", APP);
+    node.ok(&["up", "-d", "--store", &cluster.client_url("n1").replace("http://", "etcd://")]);
+    let (pid, address) = (node.daemon_pid(), reserved_address());
+    restart(&node, &format!("SYNOD_LISTEN_CONSUL={address}")).expect_stderr("an etcd:// store");
+    assert_eq!(node.daemon_pid(), pid);
+
+    let pbft = "synod server --consensus pbft --roster roster.toml --signing-key north.key";
+    node.shell(&format!("{pbft} --listen-dns {address}")).expect_stderr("cannot be used with");
+}
+
+#[test]
+fn restore_keeps_locks_and_raises_every_index() {
     let (old, new) = (TestNode::new("old"), TestNode::new("new"));
     let listeners = Listeners::enable(&old, "");
     listeners.ok("PUT", "agent/service/register", r#"{"Name": "db", "Port": 5432}"#);
     let session = listeners.ok("PUT", "session/create", r#"{"TTL": "1h"}"#);
     let session = session["ID"].as_str().unwrap();
     assert_eq!(listeners.ok("PUT", &format!("kv/lock?acquire={session}"), "saved"), true);
-    let (saved, backup) = (listeners.ok("GET", "kv/lock", ""), old.path("backup"));
+    let (mut saved, backup) = (listeners.ok("GET", "kv/lock", ""), old.path("backup"));
     old.ok(&["snapshot", "save", backup.to_str().unwrap()]);
 
     new.ok(&["snapshot", "restore", backup.to_str().unwrap()]);
-    let listeners = Listeners::enable(&new, "");
+    fs::write(new.path("token"), TOKEN).unwrap();
+    let acl = "SYNOD_CONSUL_ACL=allow SYNOD_CONSUL_MANAGEMENT_TOKEN_FILE=$PWD/token";
+    let listeners = Listeners::enable(&new, acl);
+    for path in [
+        "kv/lock",
+        "kv/missing",
+        &format!("session/info/{session}"),
+        "session/node/missing",
+        "health/service/db",
+        "health/service/missing",
+        "acl/tokens",
+    ] {
+        assert!(listeners.index(path) > 1 << 40, "{path}");
+    }
+    saved[0]["ModifyIndex"] = listeners.index("kv/lock").into();
     assert_eq!(listeners.ok("GET", "kv/lock", ""), saved);
     assert_eq!(listeners.port_of("db.service.consul"), Some(5432));
     listeners.ok("PUT", &format!("session/destroy/{session}"), "");
