@@ -304,6 +304,9 @@ fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool
             *entry = instance;
         }
     }
+    if newest.is_empty() {
+        return mirror.is_moving(job);
+    }
     newest.into_values().any(|instance| {
         let exit = mirror.status(&app.name, &instance.id).and_then(|status| status.exit.as_ref());
         let registrations = mirror.registrations(&app.name, &service.name);

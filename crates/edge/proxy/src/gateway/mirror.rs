@@ -36,6 +36,8 @@ pub(super) struct StoreMirror {
     statuses: BTreeMap<(String, String), InstanceStatus>,
     registrations: BTreeMap<RegistrationKey, Registration>,
     external: BTreeMap<(String, String), ExternalEndpoints>,
+    /// The jobs that are external, or were since the last snapshot.
+    once_external: BTreeSet<(String, String)>,
     pub(super) addresses: GatewayAddressBook,
     /// Decoding errors, by store key.
     unreadable: BTreeMap<String, String>,
@@ -59,6 +61,7 @@ impl StoreMirror {
             statuses: BTreeMap::new(),
             registrations: BTreeMap::new(),
             external: BTreeMap::new(),
+            once_external: BTreeSet::new(),
             addresses: GatewayAddressBook::new(store, node),
             unreadable: BTreeMap::new(),
             unreadable_routes: BTreeMap::new(),
@@ -96,6 +99,7 @@ impl StoreMirror {
             statuses,
             registrations,
             external,
+            once_external,
             addresses,
             unreadable,
             unreadable_routes,
@@ -110,6 +114,7 @@ impl StoreMirror {
         statuses.clear();
         registrations.clear();
         external.clear();
+        once_external.clear();
         addresses.clear();
         unreadable.clear();
         unreadable_routes.clear();
@@ -249,7 +254,10 @@ impl StoreMirror {
                 }
                 Some(ObjectKey::Job { app, service }) => {
                     self.upstreams.remove_service(app, service);
-                    set(&mut self.jobs, pair(app, service), is_put.then(|| decode(kv)))
+                    let result =
+                        set(&mut self.jobs, pair(app, service), is_put.then(|| decode(kv)));
+                    self.track_external(app, service);
+                    result
                 }
                 Some(ObjectKey::Status { app, id }) => {
                     self.upstreams.remove_instance(app, id);

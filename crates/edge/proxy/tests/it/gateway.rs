@@ -1,5 +1,6 @@
 //! Tests that a gateway routes by the contents of its store.
 
+mod external;
 mod kubernetes;
 mod tunnels;
 

@@ -1,23 +1,46 @@
 //! Locates the instances of external services.
 
 use synod_jobs::{ExternalEndpoint, ExternalEndpoints};
-use synod_placement::JobState;
+use synod_placement::{Job, JobState};
 use synod_routing::{EndpointAddress, EndpointPriority, TunnelTarget, UpstreamEndpoint};
 
 use super::cluster::tunnel_to;
 use super::{StoreMirror, pair};
 
 impl StoreMirror {
+    pub(super) fn track_external(&mut self, app: &str, service: &str) {
+        match self.job(app, service) {
+            Some(job) if job.spec.external.is_none() => {}
+            Some(_) => _ = self.once_external.insert(pair(app, service)),
+            None => _ = self.once_external.remove(&pair(app, service)),
+        }
+    }
+
+    /// Returns whether a service without instances has just stopped or started being external. Its
+    /// first instance or its endpoints then follow in a later transaction.
+    pub(in crate::gateway) fn is_moving(&self, job: &Job) -> bool {
+        let key = pair(&job.app, &job.spec.name);
+        match job.spec.external {
+            Some(_) => !self.external.contains_key(&key),
+            None => job.spec.has_slot(0) && self.once_external.contains(&key),
+        }
+    }
+
     /// Returns at least one endpoint of an external service, or the reason why there is none.
     pub(in crate::gateway) fn external_endpoints(
         &self,
         app: &str,
         service: &str,
     ) -> Result<Vec<UpstreamEndpoint>, &str> {
-        if self.job(app, service).is_some_and(|job| job.state == JobState::Stop) {
+        let job = self.job(app, service);
+        if job.is_some_and(|job| job.state == JobState::Stop) {
             return Err("it is stopped; restart it");
         }
-        let record = self.external.get(&pair(app, service)).ok_or(ExternalEndpoints::PENDING)?;
+        // A renamed service uses the record of its old name until it has its own.
+        let source = job.and_then(|job| job.spec.external.as_ref());
+        let same_source = || self.external.values().find(|it| Some(&it.source) == source);
+        let record = self.external.get(&pair(app, service)).or_else(same_source);
+        let record = record.ok_or(ExternalEndpoints::PENDING)?;
         let located =
             record.endpoints.iter().filter_map(|it| self.locate_external(app, service, it));
         let endpoints: Vec<_> = located.collect();
