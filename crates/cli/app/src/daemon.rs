@@ -150,8 +150,12 @@ async fn status(session: &CliSession, output: OutputFormat) -> Result<Exit> {
         let name = name.trim_end_matches("_port");
         session.terminal.print(&format!("{name:10} {value}"))?;
     }
-    for url in health["gateway_listen"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        session.terminal.print(&format!("public     {url}"))?;
+    for (name, key) in
+        [("public", "gateway_listen"), ("consul", "consul_listen"), ("dns", "dns_listen")]
+    {
+        for address in health[key].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            session.terminal.print(&format!("{name:10} {address}"))?;
+        }
     }
     Ok(Exit::Success)
 }

@@ -229,8 +229,10 @@ impl TopRow {
         Self {
             app: now.app.clone(),
             service: now.service.clone(),
-            instances: now.instances.len(),
-            ready: now.instances.iter().filter(|usage| usage.ready).count(),
+            // An external service needs one instance.
+            instances: now.instances.len()
+                + now.external_ready.map_or(0, |ready| ready.max(1) as usize),
+            ready: now.ready(),
             requests_per_s: round_to_hundredths(requests as f64 / interval.request_seconds),
             errors_per_s: round_to_hundredths(errors as f64 / interval.request_seconds),
             p50_ms: quantile(0.5, &latencies, bounds_us).map(round_to_hundredths),
@@ -289,6 +291,7 @@ mod tests {
             errors: requests / 10,
             latencies: latencies.into(),
             instances: vec![instance],
+            external_ready: None,
         }
     }
 

@@ -17,6 +17,12 @@ pub struct DaemonInfo {
     /// The gateway's public listeners, such as `https://0.0.0.0:443`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gateway_listen: Vec<String>,
+    /// The addresses of Consul's API.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consul_listen: Vec<String>,
+    /// The addresses of the DNS listener.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns_listen: Vec<String>,
     /// The port of the admin API, if it has one.
     pub api_port: Option<u16>,
     /// The start time, in milliseconds since the Unix epoch.

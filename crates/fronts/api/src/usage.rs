@@ -39,6 +39,18 @@ pub struct ServiceUsage {
     pub latencies: Vec<u64>,
     /// The service's instances, ordered by slot.
     pub instances: Vec<InstanceUsageReport>,
+    /// The number of healthy instances, if the service is external. They are not in `instances`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_ready: Option<u32>,
+}
+
+impl ServiceUsage {
+    /// Returns the number of instances that accept requests.
+    #[must_use]
+    pub fn ready(&self) -> usize {
+        let own = self.instances.iter().filter(|instance| instance.ready).count();
+        own + self.external_ready.unwrap_or(0) as usize
+    }
 }
 
 /// The resource usage of an instance.

@@ -56,7 +56,7 @@ impl ServiceMetrics {
             service.instances.iter().filter_map(|one| one.memory_bytes).sum::<u64>() as f64
         });
         family("instances_ready", "Instances that accept requests.", &|service| {
-            service.instances.iter().filter(|one| one.ready).count() as f64
+            service.ready() as f64
         });
     }
 }

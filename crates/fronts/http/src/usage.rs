@@ -85,6 +85,7 @@ pub(crate) async fn read(
                 errors: sum.failures(),
                 latencies: sum.latencies,
                 instances: instances.collect(),
+                external_ready: service.external.is_some().then_some(service.summary.ready),
                 app: app.clone(),
                 service: service.name,
             });

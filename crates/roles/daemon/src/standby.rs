@@ -155,6 +155,8 @@ fn health(node: &str, started_ms: u64) -> DaemonHealth {
         node: node.to_owned(),
         gateway_port: 0,
         gateway_listen: Vec::new(),
+        consul_listen: Vec::new(),
+        dns_listen: Vec::new(),
         api_port: None,
         started_ms,
         kubernetes: None,

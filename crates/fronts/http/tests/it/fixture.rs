@@ -103,6 +103,8 @@ impl ApiFixture {
                 node: node.into(),
                 gateway_port: 8080,
                 gateway_listen: Vec::new(),
+                consul_listen: Vec::new(),
+                dns_listen: Vec::new(),
                 api_port: None,
                 started_ms: 1,
                 kubernetes: None,

@@ -46,12 +46,16 @@ impl NodeComponents {
             tasks,
         )
         .await?;
+        let discovery = options.discovery.resolve(data_dir)?;
+        let (consul, dns) = discovery.map(|it| (it.consul, it.dns)).unwrap_or_default();
         let info = DaemonInfo {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: process::id(),
             node: store_handle.node.clone(),
             gateway_port: data_plane.port(),
             gateway_listen: data_plane.public_listeners().to_vec(),
+            consul_listen: consul.iter().map(|it| it.address.to_string()).collect(),
+            dns_listen: dns.iter().map(ToString::to_string).collect(),
             api_port: None,
             started_ms: now_ms(),
             kubernetes: options.kubernetes.as_ref().map(|pod| pod.installation.clone()),

@@ -81,6 +81,8 @@ fn needs_and_routes_follow_the_checks() {
     wait_for_response(&node, "web.shop.localhost", "/fetch/PAY", "paid");
     assert!(node.ok(&["services"]).contains("consul:billing"));
     assert_eq!(node.json(&["services"])["external"][0]["used_by"], json!(["shop/pay"]));
+    let top = node.ok(&["top"]);
+    assert!(top.lines().any(|row| row.starts_with("shop/pay") && row.contains(" 1/1 ")), "{top}");
 
     node.ok(&["stop", "shop/pay"]);
     wait_for_response(&node, "shop.localhost", "/", "it is stopped");
@@ -94,6 +96,7 @@ fn loopback_instance_of_a_worker_is_reached_from_each_node() {
     let cluster = TestCluster::start(1, 1);
     let nodes @ [server, _] = ["s1", "w1"].map(|name| cluster.node(name));
     let [_, api] = nodes.map(enable_api);
+    assert!(nodes[1].ok(&["daemon", "status"]).contains(&format!("consul     {api}")));
     server.up(&server.manifest("app.toml", APP)).expect_stderr("has no registered instance");
     register_billing(api, "127.0.0.1");
     put(api, "check/pass/service:billing", "");
