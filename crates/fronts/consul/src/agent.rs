@@ -78,20 +78,24 @@ pub(crate) async fn handle(state: &ConsulState, request: &ConsulRequest) -> Agen
 fn describe(state: &ConsulState, request: &ConsulRequest) -> AgentResult {
     let agent = &request.agent;
     request.authorizer.require(Resource::Agent, Access::Read, &agent.node)?;
+    let revision = concat!("synod-", env!("CARGO_PKG_VERSION"));
     Ok(ConsulResponse::json(&json!({
         "Config": {
             "Datacenter": state.datacenter,
             "PrimaryDatacenter": state.datacenter,
             "NodeName": agent.node,
             "NodeID": agent.node_id(),
-            "Revision": concat!("synod-", env!("CARGO_PKG_VERSION")),
+            "Revision": revision,
             "Server": agent.is_server,
             "Version": CONSUL_VERSION,
         },
         "DebugConfig": {"ACLsEnabled": state.acl.is_enabled(), "Datacenter": state.datacenter},
         "Member": member(state, request, agent),
         "Meta": {},
-        "Stats": {},
+        "Stats": {
+            "build": {"revision": revision, "version": CONSUL_VERSION},
+            "consul": {"server": agent.is_server.to_string()},
+        },
     })))
 }
 

@@ -73,9 +73,10 @@ pub(super) struct KvClient {
 impl KvClient {
     pub(super) fn new(endpoint: &ConsulEndpoint, flag: &'static str) -> Result<Self> {
         let usage = |message| Failure::new(FailureKind::Usage, message);
+        let plain = if flag == "--to" { "http" } else { "consul" };
         let invalid = || {
             usage(format!(
-                "invalid address `{}`; write consul://HOST:PORT, or consuls:// for TLS",
+                "invalid address `{}`; write {plain}://HOST:PORT, or {plain}s:// for TLS",
                 endpoint.url
             ))
         };
