@@ -124,6 +124,8 @@ impl ServiceChecker<'_> {
             container,
             artifact,
             external,
+            // Has no effect without a catalog.
+            consul: _,
             resources: Resources { memory: _, cpu_millis: _, pids },
             // `synod up` handles these.
             dir: _,

@@ -161,6 +161,10 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         let timeout = format_duration(build.timeout);
         writeln!(out, "build = {{ command = {command}, timeout = \"{timeout}\" }}")?;
     }
+    if let Some(listing) = &service.consul {
+        let tags = array(listing.tags.iter().map(|tag| quote_literal(tag)));
+        writeln!(out, "consul = {{ name = {}, tags = {tags} }}", quote_literal(&listing.name))?;
+    }
     write_placement(out, service)?;
     container::write_resources(out, service.resources)?;
     if !service.ports.is_empty() {

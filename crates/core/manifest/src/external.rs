@@ -10,6 +10,7 @@ use synod_spec::{
 use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::defaults;
+use crate::listing::parse_name;
 use crate::name::check_name;
 use crate::outline::{Isolation, ManifestOutline, OutlineService};
 use crate::port::{OutlinePort, protocol_name, read_protocol};
@@ -20,7 +21,6 @@ use crate::service::check_resilience_applies;
 
 const EXTERNAL_KEYS: SectionKeys =
     SectionKeys::new(&["balance", "breaker", "consul", "deadline", "proto", "retry", "tag"]);
-const NAME_BYTES_MAX: usize = 256;
 
 /// Reads an external service. Adds it to `outline` even if it is invalid, so that its uses cause no
 /// further errors.
@@ -61,6 +61,7 @@ pub(crate) fn read_external<'a>(
     Some(Service {
         name: name.to_owned(),
         external: Some(ExternalSource { consul, tag }),
+        consul: None,
         ports: vec![port],
         resilience,
         instances: 0,
@@ -87,16 +88,6 @@ pub(crate) fn read_external<'a>(
         resources: Resources::default(),
         place: Placement::default(),
     })
-}
-
-fn parse_name(text: &str) -> Result<String, String> {
-    if text.contains("://") {
-        return Err("must be a name in Synod's own catalog, not a URL".to_owned());
-    }
-    if text.is_empty() || text.len() > NAME_BYTES_MAX || text.contains(char::is_control) {
-        return Err(format!("must have 1 to {NAME_BYTES_MAX} bytes, and no control characters"));
-    }
-    Ok(text.to_owned())
 }
 
 /// Removes each service that `profile` declares as external, and the reverse.

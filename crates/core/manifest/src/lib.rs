@@ -25,6 +25,7 @@ mod health;
 mod http_syntax;
 mod interpolation;
 mod lifecycle;
+mod listing;
 mod name;
 mod need;
 mod options;

@@ -13,6 +13,7 @@ use crate::defaults;
 use crate::files::{read_files, read_reload};
 use crate::health::read_health;
 use crate::lifecycle::{read_build, read_restart, read_stop};
+use crate::listing::read_listing;
 use crate::name::check_name;
 use crate::need::{DependencyEdge, read_needs};
 use crate::outline::{Isolation, OutlineService, is_image_build};
@@ -33,6 +34,7 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "build",
         "cap_add",
         "cap_drop",
+        "consul",
         "data",
         "deadline",
         "dir",
@@ -163,6 +165,7 @@ pub(crate) fn read_service<'a>(
         Some(node) => read_stop(reader, node),
         None => Some(defaults::stop()),
     };
+    let consul = section.get("consul").and_then(|node| read_listing(reader, node));
     let resilience = read_resilience(reader, &section);
     check_resilience_applies(reader, scope.service, &entry.node);
     let ports: Vec<Port> =
@@ -196,6 +199,7 @@ pub(crate) fn read_service<'a>(
         resilience,
         place,
         external: None,
+        consul,
     };
     if let Some(node) = section.get("update") {
         service.update_order = read_update(scope, node, &service)?;

@@ -96,6 +96,14 @@ pub struct Service {
     pub place: Placement,
     /// Set for `[external.NAME]`. Such a service has one port, no program and no `instances`.
     pub external: Option<ExternalSource>,
+    pub consul: Option<CatalogListing>,
+}
+
+/// An additional name under which the Consul catalog lists a service's first port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CatalogListing {
+    pub name: String,
+    pub tags: Vec<String>,
 }
 
 /// Selects the instances of a service that Synod does not run.

@@ -22,9 +22,9 @@ mod service;
 mod template;
 
 pub use app::{
-    App, Build, ExternalSource, Health, Kind, Need, NeedCondition, OnDead, Overlap, Port, Probe,
-    ProbeAction, Protocol, Restart, RestartWhen, Retention, SagaAction, SagaSpec, SagaStep,
-    Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
+    App, Build, CatalogListing, ExternalSource, Health, Kind, Need, NeedCondition, OnDead, Overlap,
+    Port, Probe, ProbeAction, Protocol, Restart, RestartWhen, Retention, SagaAction, SagaSpec,
+    SagaStep, Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
 };
 pub use config::{
     ConfigFormat, ConfigSource, ConfigSpec, FileSource, Reload, SecretSource, check_file_name,

@@ -106,6 +106,7 @@ async fn declare_app(store: &MemoryStore) {
         close_stdin: false,
         merge_otel_env: false,
         external: None,
+        consul: None,
         place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,

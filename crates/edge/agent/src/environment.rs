@@ -327,6 +327,7 @@ mod tests {
             close_stdin: false,
             merge_otel_env: false,
             external: None,
+            consul: None,
             place: synod_spec::Placement::default(),
             env_files: Vec::new(),
             user: None,

@@ -129,7 +129,8 @@ impl RegistrySource {
         ]
     }
 
-    /// Returns one record per port, or one with port 0 if the instance has none.
+    /// Returns one record per port, or one with port 0 if the instance has none. `consul.name`
+    /// adds a record for the first port.
     fn services_of(&self, registration: &Registration) -> Vec<CatalogService> {
         let Registration { app, service, instance, version, .. } = registration;
         let job = self.jobs.apps.get(app).and_then(|app| app.jobs.get(service));
@@ -164,7 +165,17 @@ impl RegistrySource {
                 ..CatalogService::default()
             }
         };
-        ports.into_iter().enumerate().map(record).collect()
+        let mut records: Vec<_> = ports.into_iter().enumerate().map(record).collect();
+        if let Some(listing) = job.and_then(|job| job.value.spec.consul.as_ref()) {
+            let first = &mut records[0];
+            first.tags.clone_from(&listing.tags);
+            if !first.name.eq_ignore_ascii_case(&listing.name) {
+                let id = format!("{}::alias", first.id);
+                let alias = CatalogService { id, name: listing.name.clone(), ..first.clone() };
+                records.push(alias);
+            }
+        }
+        records
     }
 }
 

@@ -50,6 +50,7 @@ pub(crate) fn version(
         resources,
         place: _,
         external: _,
+        consul: _,
     } = spec;
     let corrupt = |error: serde_json::Error| CorruptValueError {
         key: spec.name.clone(),
@@ -136,6 +137,7 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         resources,
         place,
         external,
+        consul,
     } = old;
     if external.is_some() != new.external.is_some() {
         return vec!["external".to_owned()];
@@ -144,7 +146,7 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
     let fields = [
         ("name", *name != new.name),
         ("kind", *kind != new.kind || place.per_node != new.place.per_node),
-        ("consul", *external != new.external),
+        ("consul", *external != new.external || *consul != new.consul),
         ("run", *run != new.run),
         ("dir", *dir != new.dir),
         ("data", *data != new.data),

@@ -95,6 +95,7 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         close_stdin: false,
         merge_otel_env: false,
         external: None,
+        consul: None,
         place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,

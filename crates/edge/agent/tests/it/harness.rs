@@ -129,6 +129,7 @@ impl AgentHarness {
             close_stdin: false,
             merge_otel_env: false,
             external: None,
+            consul: None,
             place: synod_spec::Placement::default(),
             env_files: Vec::new(),
             user: None,

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_spec::{
-    Artifact, Build, Container, ExternalSource, FileSource, Health, Kind, Need, NeedCondition,
-    Placement, Port, Probe, ProbeAction, Protocol, Reload, Resilience, Resources, Restart,
-    RestartWhen, Service, Stop, Template, TemplateSegment, UpdateOrder,
+    Artifact, Build, CatalogListing, Container, ExternalSource, FileSource, Health, Kind, Need,
+    NeedCondition, Placement, Port, Probe, ProbeAction, Protocol, Reload, Resilience, Resources,
+    Restart, RestartWhen, Service, Stop, Template, TemplateSegment, UpdateOrder,
 };
 
 use super::config::{is_roll, roll};
@@ -52,7 +52,10 @@ fields!(Service {
     merge_otel_env: bool,
     place: Placement,
     external: Option<ExternalSource>,
+    consul: Option<CatalogListing>,
 });
+
+fields!(CatalogListing { name: String } optional { tags: Vec<String> });
 
 fields!(ExternalSource { consul: String } optional { tag: Option<String> });
 
@@ -66,7 +69,7 @@ fields!(Placement {} optional {
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn required_format(service: &Service) -> u32 {
-    if service.external.is_some() {
+    if service.external.is_some() || service.consul.is_some() {
         return 8;
     }
     let pulls_on_node = service.image().is_some_and(|image| image.node_pull.is_some());

@@ -139,6 +139,7 @@ pub(crate) fn service(name: &str) -> Service {
         close_stdin: false,
         merge_otel_env: false,
         external: None,
+        consul: None,
         place: synod_spec::Placement::default(),
         env_files: Vec::new(),
         user: None,

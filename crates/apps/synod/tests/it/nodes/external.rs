@@ -108,3 +108,21 @@ fn loopback_instance_of_a_worker_is_reached_from_each_node() {
         wait_for_response(node, "pay.shop.localhost", "/", "has no registered instance");
     }
 }
+
+#[test]
+fn moved_service_keeps_its_catalog_name() {
+    let node = TestNode::new("s1");
+    enable_api(&node);
+    node.up(&node.manifest("shop.toml", &format!("{APP}external.pay.tag = 'v2'")));
+    let bank = "app = 'bank'\n[service.api]\nrun = '$TEST_SERVICE'\nports.http = 'auto'\n";
+    let listed = |name| format!("{bank}consul = {{ name = '{name}', tags = 'v2' }}");
+    node.up(&node.manifest("bank.toml", &listed("billing")));
+    wait_until("the route reaches the service", || node.get("shop.localhost", "/").0 == 200);
+
+    let instance_id =
+        || node.json(&["services"])["services"][0]["instance"].as_str().unwrap().to_owned();
+    let before = instance_id();
+    node.up(&node.manifest("bank.toml", &listed("other")));
+    wait_for_response(&node, "shop.localhost", "/", "has no registered instance");
+    assert_eq!(instance_id(), before);
+}
