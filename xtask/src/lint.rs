@@ -1,5 +1,5 @@
-//! Lints the Python and JavaScript code. TypeScript checks the console's types, and mypy checks the
-//! annotated Python code.
+//! Lints the Python, JavaScript and Go code. TypeScript checks the console's types, and mypy checks
+//! the annotated Python code.
 //!
 //! `interop/install.sh` installs the linters.
 
@@ -20,6 +20,8 @@ const TYPED_PYTHON: [&str; 6] = [
     "interop/kubernetes",
     "testdata/released/0.2.0",
 ];
+
+const GO_MODULES: [&str; 2] = ["interop/consul/bench", "interop/consul/client"];
 
 /// Runs every linter, even after one has failed.
 pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
@@ -60,8 +62,14 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
         command.env("PYTHONPATH", &mypy);
         command
     });
+    let vet_commands = GO_MODULES.map(|module| {
+        let mut command = Command::new("go");
+        command.args(["vet", "-C", module]).env("CGO_ENABLED", "0");
+        command
+    });
+    let linters = [ruff_command, eslint_command, tsc_command].into_iter();
     let mut outcome = CheckOutcome::Passed;
-    for mut linter in [ruff_command, eslint_command, tsc_command].into_iter().chain(mypy_commands) {
+    for mut linter in linters.chain(mypy_commands).chain(vet_commands) {
         let status = linter.current_dir(root).stdin(Stdio::null()).status();
         if !status.with_context(|| format!("failed to start {linter:?}"))?.success() {
             outcome = CheckOutcome::Failed;
