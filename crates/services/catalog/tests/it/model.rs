@@ -35,7 +35,7 @@ fn step(old: Option<ModelNode>, change: &CatalogChange) -> Result<Option<ModelNo
             new.checks.retain(|_, check| check.service_id != *id);
         }
         CatalogChange::UpdateCheck { id, status, .. } => {
-            new.checks.get_mut(id).ok_or(())?.status = *status
+            new.checks.get_mut(id).ok_or(())?.status = *status;
         }
         CatalogChange::Register(it) => {
             match &it.node {
