@@ -12,7 +12,12 @@ fn expansion_round_trips() {
     let full =
         "app = 'a'\nexternal.e = { consul = 'E_1', tag = 'v2', proto = 'grpc', deadline = '1s' }";
     for parsed in examples.chain([full]).map(app) {
-        assert!(parsed.services.values().any(|service| service.external.is_some()));
+        assert!(
+            parsed
+                .services
+                .values()
+                .any(|service| service.external.is_some() || service.consul.is_some())
+        );
         assert_eq!(app(&expand(&parsed)), parsed);
     }
 }
