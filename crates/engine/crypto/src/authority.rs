@@ -1,5 +1,6 @@
 //! The cluster's own certificate authority.
 
+pub(crate) mod mesh_ca;
 pub(crate) mod node_ca;
 
 use std::net::IpAddr;

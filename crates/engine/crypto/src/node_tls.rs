@@ -68,6 +68,12 @@ impl NodeKey {
         request.and_then(|request| request.pem()).map_err(Error::invalid(ERROR_SUBJECT))
     }
 
+    /// Returns the private key. Keep the result secret.
+    #[must_use]
+    pub fn to_pem(&self) -> String {
+        self.0.serialize_pem()
+    }
+
     pub fn with_chain(&self, chain: &str) -> Result<NodeCredentials, Error> {
         NodeCredentials::from_pem(format!("{chain}{}", self.0.serialize_pem()))
     }

@@ -2,3 +2,4 @@
 
 mod ed25519;
 mod handshake;
+mod mesh;
