@@ -21,6 +21,24 @@ pub struct GatewayCredentials {
     pub certificates: Vec<GatewayCertificate>,
     /// The responses to pending HTTP-01 challenges, by token.
     pub challenges: BTreeMap<String, String>,
+    /// The only part that nodes other than gateways receive.
+    pub mesh: MeshCredentials,
+}
+
+/// The certificates of the mesh identities that a cluster's node acts for. `Debug` shows no key.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MeshCredentials {
+    /// The certificates of the trusted CAs, as PEM. There are two during a rotation.
+    pub roots: String,
+    /// The certificate and the key of each identity, as PEM.
+    pub identities: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for MeshCredentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.identities.keys()).finish()
+    }
 }
 
 impl GatewayCredentials {
@@ -82,7 +100,7 @@ mod tests {
         assert_eq!(
             format!("{credentials:?}"),
             "GatewayCredentials { secrets: {\"shop\": {\"key\": ***}}, certificates: \
-             [GatewayCertificate { host: \"a.test\", .. }], challenges: {} }"
+             [GatewayCertificate { host: \"a.test\", .. }], challenges: {}, mesh: [] }"
         );
     }
 }

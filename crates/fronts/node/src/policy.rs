@@ -20,6 +20,7 @@ const ROLES: &[(&str, UserRole, UserRole)] = &[
     ("/v1/apps/*/keys/**", Operator, Operator),
     ("/v1/apps/*/logs", Viewer, Operator),
     ("/v1/apps/*/manifest", Viewer, Operator),
+    ("/v1/apps/*/mesh", Viewer, Operator),
     ("/v1/apps/*/pending", Viewer, Operator),
     ("/v1/apps/*/projections/**", Viewer, Operator),
     ("/v1/apps/*/quota", Viewer, Operator),
@@ -47,6 +48,7 @@ const ROLES: &[(&str, UserRole, UserRole)] = &[
     ("/v1/login", Viewer, Admin),
     ("/v1/logs", Viewer, Admin),
     ("/v1/members", Viewer, Admin),
+    ("/v1/mesh-ca", Viewer, Admin),
     ("/v1/metrics", Viewer, Admin),
     ("/v1/nodes", Viewer, Admin),
     ("/v1/nodes/*", Viewer, Admin),
@@ -133,6 +135,8 @@ mod tests {
             (Method::GET, "/v1/version-2", Admin),
             (Method::GET, "/v1/snapshot", Admin),
             (Method::POST, "/v1/members", Admin),
+            (Method::GET, "/v1/mesh-ca", Viewer),
+            (Method::POST, "/v1/mesh-ca", Admin),
         ] {
             assert_eq!(required_role(&method, path), expected, "{method} {path}");
         }

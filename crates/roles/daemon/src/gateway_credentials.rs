@@ -4,6 +4,8 @@
 //! A secret therefore arrives before the route that names it, and leaves after it.
 
 mod cluster;
+mod mesh;
+mod publication;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -14,6 +16,7 @@ use synod_certificates::{Certificates, ServedCertificates};
 use synod_controller::{RangeWatcher, list};
 use synod_http::GatewayControl;
 use synod_jobs::{AppRecord, keys};
+use synod_mesh_ca::MeshAuthority;
 use synod_peers::Peers;
 use synod_proxy::{DataPlaneView, GatewayCertificate, GatewayCredentials, GatewaySecret};
 use synod_secrets::{SecretError, SecretStore};
@@ -22,6 +25,8 @@ use synod_store::{BoxFuture, Error as StoreError, KeyRange, KeyValue, Revision, 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
+use self::mesh::MeshSync;
+use self::publication::CredentialPublication;
 use crate::store_handle::StoreHandle;
 
 /// The time between reads while a secret is unreadable or about to leave. The import of a root key
@@ -38,6 +43,9 @@ pub(crate) struct CredentialSync {
     /// `None` on a worker, which cannot decrypt.
     source: Option<CredentialSource>,
     view: Arc<DataPlaneView>,
+    publication: Arc<CredentialPublication>,
+    /// `None` outside a cluster, and on the servers of an installation on Kubernetes.
+    mesh: Option<Arc<MeshSync>>,
     /// Held during a refresh, so that an older read cannot replace a newer one.
     state: Mutex<SyncState>,
 }
@@ -45,6 +53,8 @@ pub(crate) struct CredentialSync {
 pub(crate) struct CredentialSource {
     pub(crate) secrets: SecretStore,
     pub(crate) certificates: Certificates,
+    /// `None` on Kubernetes, where the cluster's own mesh issues the certificates.
+    pub(crate) mesh: Option<MeshAuthority>,
 }
 
 #[derive(Default)]
@@ -68,7 +78,12 @@ impl CredentialSync {
         view: DataPlaneView,
     ) -> Arc<Self> {
         let (store, peers) = (Arc::clone(&store_handle.store), store_handle.peers.clone());
-        Arc::new(Self { store, peers, source, view: Arc::new(view), state: Mutex::default() })
+        let view = Arc::new(view);
+        let publication = CredentialPublication::new(Arc::clone(&view));
+        let authority = source.as_ref().and_then(|source| source.mesh.clone());
+        let mesh = (peers.clone().filter(|_| source.is_none() || authority.is_some()))
+            .map(|peers| MeshSync::new(store_handle, peers, authority, Arc::clone(&publication)));
+        Arc::new(Self { store, peers, source, view, publication, mesh, state: Mutex::default() })
     }
 
     pub(crate) fn view(&self) -> &Arc<DataPlaneView> {
@@ -77,6 +92,13 @@ impl CredentialSync {
 
     /// Publishes the credentials after each change. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
+        match &self.mesh {
+            Some(mesh) => ((), ()) = tokio::join!(self.follow_routes(), Box::pin(mesh.run())),
+            None => self.follow_routes().await,
+        }
+    }
+
+    async fn follow_routes(&self) {
         let store = Arc::clone(&self.store);
         let mut apps = RangeWatcher::new(store, SYNOD, [KeyRange::prefix(keys::APPS)]);
         let mut served = self.source.as_ref().map(|source| source.certificates.served());
@@ -90,7 +112,11 @@ impl CredentialSync {
                     acknowledged = unconfirmed.take().unwrap_or_default();
                     continue;
                 }
-                _ = apps.next() => {}
+                update = apps.next() => {
+                    if let Some(mesh) = &self.mesh {
+                        mesh.start_if_meshed(&update);
+                    }
+                }
                 () = next_value(&mut served) => {}
                 () = next_value(&mut nodes) => {}
                 () = next_change(&mut secrets) => {}
@@ -149,7 +175,7 @@ impl CredentialSync {
             let mut state = self.state.lock().await;
             let is_gateway = self.is_gateway();
             if !is_gateway {
-                self.view.credentials().publish(GatewayCredentials::default());
+                self.publication.set_routes(GatewayCredentials::default());
                 if self.source.is_none() {
                     *state = SyncState::default();
                     return Ok(RefreshOutcome::default());
@@ -157,7 +183,7 @@ impl CredentialSync {
             }
             let outcome = self.load(&mut state).await?;
             if is_gateway {
-                self.view.credentials().publish(state.credentials.clone());
+                self.publication.set_routes(state.credentials.clone());
             }
             Ok(outcome)
         })
@@ -244,7 +270,8 @@ fn tls_credentials(served: ServedCertificates) -> GatewayCredentials {
         key_pem: site.key_pem,
     });
     let (secrets, challenges) = (BTreeMap::new(), served.challenges);
-    GatewayCredentials { secrets, certificates: certificates.collect(), challenges }
+    let certificates = certificates.collect();
+    GatewayCredentials { secrets, certificates, challenges, ..GatewayCredentials::default() }
 }
 
 /// A damaged record or key file must not stop the other routes. `synod doctor` reports it.

@@ -1,6 +1,7 @@
 //! Sends HTTP requests to other nodes over mutual TLS.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -54,6 +55,7 @@ pub struct FanOut<T> {
 pub struct Peers(Arc<PeersState>);
 
 struct PeersState {
+    data_dir: PathBuf,
     identity: NodeIdentity,
     directory: NodeDirectory,
     tls: Arc<ClientConfig>,
@@ -66,13 +68,23 @@ struct PeersState {
 
 impl Peers {
     pub fn new(
+        data_dir: &Path,
         identity: NodeIdentity,
         directory: NodeDirectory,
         tasks: Tasks,
     ) -> Result<Self, synod_crypto::Error> {
         let tls = identity.credentials.node_client_config()?;
         let (pool, preferred_server) = Default::default();
-        Ok(Self(Arc::new(PeersState { identity, directory, tls, pool, preferred_server, tasks })))
+        let data_dir = data_dir.to_owned();
+        let state =
+            PeersState { data_dir, identity, directory, tls, pool, preferred_server, tasks };
+        Ok(Self(Arc::new(state)))
+    }
+
+    /// Returns the data directory that holds this node's identity.
+    #[must_use]
+    pub fn data_dir(&self) -> &Path {
+        &self.0.data_dir
     }
 
     #[must_use]

@@ -71,7 +71,8 @@ impl NodeStore {
             let follow = server_list::follow(data_dir.clone(), store.clone(), options);
             tasks.spawn(TaskKind::transient("server-follower"), follow);
         }
-        Ok(Self { store, peers: Peers::new(identity, directory, tasks.child())?, member })
+        let peers = Peers::new(data_dir.path(), identity, directory, tasks.child())?;
+        Ok(Self { store, peers, member })
     }
 }
 

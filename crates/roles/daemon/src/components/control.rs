@@ -20,6 +20,7 @@ use synod_enroll::ServerMember;
 use synod_http::{AdminApi, ClusterApi, HealthCheckFn};
 use synod_jobs::{ControlLoop, ControlLoopOptions, Jobs};
 use synod_logs::LogReader;
+use synod_mesh_ca::MeshAuthority;
 use synod_node_front::{NodeFrontOptions, ServerDeps, access_routes};
 use synod_otlp::platform::call_tracer;
 use synod_peers::NodeGrants;
@@ -68,7 +69,9 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
     let certificates = Certificates::new(keyspace.clone(), secrets.clone(), acme);
     let run = certificates.run(node, tasks.child());
     tasks.spawn(TaskKind::long_running("certificates").graceful(), run);
-    let source = CredentialSource { secrets: secrets.clone(), certificates: certificates.clone() };
+    let mesh = kube.is_none().then(|| MeshAuthority::new(Arc::clone(store), secrets.clone()));
+    let source =
+        CredentialSource { secrets: secrets.clone(), certificates: certificates.clone(), mesh };
     let credentials = CredentialSync::new(store_handle, Some(source), view);
     let mut local = NodeComponents::start(context, &exposure, &credentials).await?;
     let api_tcp = match options.api_port {

@@ -16,7 +16,7 @@ use synod_proxy::GatewayCredentials;
 use synod_rest::{Json, Problem, ProblemKind};
 use synod_store::{Error as StoreError, KeyRange, SYNOD};
 
-use super::{CredentialSync, SecretNames};
+use super::{CredentialSync, MeshSync, SecretNames};
 
 const FETCH_PATH: &str = "/v1/worker/gateway-credentials";
 const SYNC_PATH: &str = "/v1/local/gateway-sync";
@@ -27,7 +27,8 @@ impl CredentialSync {
         if self.source.is_some() {
             routes = routes.route(FETCH_PATH, get(serve));
         }
-        routes.with_state(Arc::clone(self))
+        let mesh = self.mesh.as_ref().map(MeshSync::routes).unwrap_or_default();
+        routes.with_state(Arc::clone(self)).merge(mesh)
     }
 
     /// Outside a cluster, every daemon is a gateway.
