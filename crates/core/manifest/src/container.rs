@@ -76,6 +76,7 @@ pub(crate) fn read_container(
         without_discovery_env: is_off("discovery_env"),
         shm_size: section.get("shm_size").and_then(|node| reader.size(node, 1)),
         ulimits: section.get("ulimits").map(|node| read_ulimits(reader, node)).unwrap_or_default(),
+        meshed: scope.outline.is_meshed,
     }))
 }
 

@@ -1,6 +1,7 @@
 //! Renders an app as a manifest with explicit defaults.
 
 mod container;
+mod mesh;
 mod route;
 
 use std::fmt::Write as _;
@@ -28,6 +29,7 @@ pub fn expand(app: &App) -> String {
     let mut out = format!("app = {}\n", quote_literal(&app.name));
     let base = app.path.parent().unwrap_or(&app.path);
     // Writing to a string cannot fail.
+    let _ = mesh::write_mesh(&mut out, app);
     for (name, config) in &app.configs {
         let _ = write_config(&mut out, name, config, base);
     }
@@ -37,7 +39,7 @@ pub fn expand(app: &App) -> String {
     for service in app.services.values() {
         let _ = match &service.external {
             Some(source) => write_external(&mut out, service, source),
-            None => write_service(&mut out, service, base),
+            None => write_service(&mut out, app, service, base),
         };
     }
     KeyWriter(&mut out).routes(&app.routes);
@@ -111,7 +113,7 @@ fn write_external(
     Ok(())
 }
 
-fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::Result {
+fn write_service(out: &mut String, app: &App, service: &Service, base: &Path) -> std::fmt::Result {
     writeln!(out, "\n[service.{}]", format_key(&service.name))?;
     let service_kind = match service.kind {
         Kind::Service if service.place.per_node => "daemon",
@@ -179,6 +181,7 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         format!("\"{}:{condition}\"", need.service)
     });
     writeln!(out, "needs = {}", array(needs))?;
+    mesh::write_egress(out, app, &service.name)?;
     let restart = &service.restart;
     let codes = array(restart.ok_exit.iter().map(i32::to_string));
     let (min, max) = (format_duration(restart.backoff_min), format_duration(restart.backoff_max));

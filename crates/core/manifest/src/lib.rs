@@ -26,6 +26,7 @@ mod http_syntax;
 mod interpolation;
 mod lifecycle;
 mod listing;
+mod mesh;
 mod name;
 mod need;
 mod options;

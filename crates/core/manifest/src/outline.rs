@@ -17,11 +17,14 @@ use crate::reader::{ManifestReader, labeled_list};
 pub(crate) struct ManifestOutline<'a> {
     pub(crate) services: BTreeMap<&'a str, OutlineService<'a>>,
     pub(crate) routes: BTreeSet<&'a str>,
+    /// Those of `routes` that have `for`.
+    pub(crate) attached_routes: BTreeSet<&'a str>,
     pub(crate) sagas: BTreeSet<&'a str>,
     pub(crate) configs: BTreeSet<&'a str>,
     pub(crate) secrets: BTreeMap<String, SecretSource>,
     /// The tables of the shared policies.
     pub(crate) policies: BTreeMap<&'a str, TomlNode>,
+    pub(crate) is_meshed: bool,
 }
 
 /// The parts of a service that references can use.
@@ -51,13 +54,18 @@ impl<'a> ManifestOutline<'a> {
         services: &'a [TomlEntry],
         routes: &'a [TomlEntry],
         sagas: &'a [TomlEntry],
+        is_meshed: bool,
     ) -> Self {
-        let outline =
-            |entry: &'a TomlEntry| (entry.key.as_str(), OutlineService::read(reader, entry));
+        let outline = |entry: &'a TomlEntry| {
+            (entry.key.as_str(), OutlineService::read(reader, entry, is_meshed))
+        };
+        let attached = routes.iter().filter(|entry| entry.node.get("for").is_some());
         Self {
             services: services.iter().map(outline).collect(),
             routes: routes.iter().map(|entry| entry.key.as_str()).collect(),
+            attached_routes: attached.map(|entry| entry.key.as_str()).collect(),
             sagas: sagas.iter().map(|entry| entry.key.as_str()).collect(),
+            is_meshed,
             ..Self::default()
         }
     }
@@ -104,9 +112,13 @@ impl<'a> ManifestOutline<'a> {
 }
 
 impl<'a> OutlineService<'a> {
-    fn read(reader: &ManifestReader<'_>, entry: &'a TomlEntry) -> Self {
+    fn read(reader: &ManifestReader<'_>, entry: &'a TomlEntry, is_meshed: bool) -> Self {
         let node = &entry.node;
-        let isolation = read_isolation(reader, node);
+        let isolation = match read_isolation(reader, node) {
+            // Plain processes share loopback, and could bypass every rule.
+            Isolation::Process if is_meshed => Isolation::Sandbox,
+            isolation => isolation,
+        };
         let network = node.get("network").and_then(|node| reader.choice(node, &NETWORKS));
         let when = node.get("restart").and_then(|node| node.get("when"));
         Self {
@@ -115,6 +127,7 @@ impl<'a> OutlineService<'a> {
             isolation,
             network: network.unwrap_or(match isolation {
                 Isolation::Image => NetworkMode::Private,
+                Isolation::Sandbox if is_meshed => NetworkMode::Private,
                 Isolation::Process | Isolation::Sandbox => NetworkMode::Host,
             }),
             restart_when: when.and_then(|node| reader.choice(node, &RESTARTS)).unwrap_or_default(),

@@ -13,6 +13,7 @@ use crate::config::{CONFIG_SOURCES, ConfigScope};
 use crate::container::check_exclusive_volumes;
 use crate::data::check_data_dirs_disjoint;
 use crate::external::{read_external, remove_replaced_services};
+use crate::mesh::{read_mesh, read_mode};
 use crate::name::read_app_name;
 use crate::need::check_cycles;
 use crate::outline::{ManifestOutline, check_fixed_ports, check_published_ports};
@@ -32,10 +33,12 @@ use crate::vars::read_vars;
 
 pub(crate) const APP_KEYS: SectionKeys = SectionKeys {
     supported: &[
+        "allow",
         "app",
         "config",
         "events",
         "external",
+        "mesh",
         "policy",
         "profile",
         "route",
@@ -50,9 +53,11 @@ pub(crate) const APP_KEYS: SectionKeys = SectionKeys {
 };
 pub(crate) const PROFILE_KEYS: SectionKeys = SectionKeys {
     supported: &[
+        "allow",
         "config",
         "events",
         "external",
+        "mesh",
         "policy",
         "route",
         "saga",
@@ -290,7 +295,9 @@ fn read_top_level_tables(
     let service_entries = entries("service");
     let (route_entries, saga_entries) = (entries("route"), entries("saga"));
 
-    let mut outline = ManifestOutline::read(reader, service_entries, route_entries, saga_entries);
+    let mode = section.get("mesh").and_then(|node| read_mode(reader, node));
+    let mut outline =
+        ManifestOutline::read(reader, service_entries, route_entries, saga_entries, mode.is_some());
     let base = path.parent().unwrap_or(path);
     let config_scope = ConfigScope { reader, app: name.as_deref(), base, profile };
     let mut configs = BTreeMap::new();
@@ -344,6 +351,7 @@ fn read_top_level_tables(
     let schedules = entries("schedule").iter().filter_map(|entry| read_schedule(reader, entry));
     let schedules = by_name(schedules, |schedule| &schedule.name);
     let retention = read_retention(reader, section.get("events"));
+    let mesh = read_mesh(reader, &outline, root, mode);
     let (name, path, retention) = (name?, path.to_owned(), retention?);
     Some(App {
         name,
@@ -356,6 +364,7 @@ fn read_top_level_tables(
         retention,
         configs,
         secrets: outline.secrets,
+        mesh,
     })
 }
 

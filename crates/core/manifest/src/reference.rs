@@ -137,6 +137,10 @@ impl ServiceScope<'_> {
 
     fn route(&self, route: &str) -> Result<String, (String, String)> {
         check_declared("route", route, self.outline.routes.iter().copied())?;
+        if self.outline.attached_routes.contains(route) {
+            let help = "refer to the service that `for` names; the route applies to its address";
+            return Err((format!("route {route:?} has `for`, and so no address"), help.to_owned()));
+        }
         Ok(route.to_owned())
     }
 }

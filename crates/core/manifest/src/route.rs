@@ -1,10 +1,12 @@
 //! Reads `[route.<name>]`.
 
 mod action;
+mod attached;
 mod checks;
 mod targets;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use synod_spec::{ROUTE_TIMEOUT, Route, RouteConditions, RouteTls, StickyKey};
 use synod_toml::{TomlEntry, TomlNode};
@@ -19,7 +21,7 @@ use crate::reader::ManifestReader;
 use crate::section::{ManifestSection, SectionKeys, open_map};
 pub(crate) use action::ACTION_KEYS;
 pub(crate) use checks::check_conflicts;
-use targets::{RELAYABLE, ROUTABLE, read_targets};
+use targets::{RELAYABLE, ROUTABLE, TargetPorts, read_targets};
 
 const ROUTE_KEYS: SectionKeys = SectionKeys::new(&[
     "aggregate",
@@ -33,6 +35,7 @@ const ROUTE_KEYS: SectionKeys = SectionKeys::new(&[
     "deadline",
     "deny",
     "exact",
+    "for",
     "headers",
     "host",
     "max_body",
@@ -69,8 +72,13 @@ pub(crate) fn read_route(
     let (merged, shared) = merge_policies(reader, outline, &entry.node).unzip();
     let node = merged.as_ref().unwrap_or(&entry.node);
     let section = ManifestSection::open(reader, node, &ROUTE_KEYS)?;
+    let attached_to = match section.get("for") {
+        Some(_) => Some(attached::read_attachment(reader, outline, node, &entry.key)?),
+        None => None,
+    };
     let host = match section.get("host") {
         Some(node) => read_host(reader, node),
+        None if attached_to.is_some() => Some(String::new()),
         None => app.map(defaults::route_host),
     };
     let conditions = read_conditions(reader, &section);
@@ -78,14 +86,19 @@ pub(crate) fn read_route(
     let path = section
         .parsed("path", |path| read_path(path).map_err(|reason| format!("{path:?} {reason}")));
     let protocols: &[_] = if section.get("tcp").is_some() { &RELAYABLE } else { &ROUTABLE };
-    let to = section.get("to").and_then(|node| read_targets(reader, outline, node, protocols));
-    let route = Route {
+    let (ports, default_timeout) = match &attached_to {
+        // Calls between services have no time limit unless the route states one.
+        Some(port) => (attached::target_ports(outline, port), Duration::ZERO),
+        None => (TargetPorts { protocols, preferred: None }, ROUTE_TIMEOUT),
+    };
+    let to = section.get("to").and_then(|node| read_targets(reader, outline, node, ports));
+    let mut route = Route {
         name: entry.key.clone(),
         path: path.unwrap_or_else(|| defaults::ROUTE_PATH.to_owned()),
         to: to.unwrap_or_default(),
         timeout: section
             .duration("timeout", defaults::ROUTE_TIMEOUT_RANGE)
-            .unwrap_or(ROUTE_TIMEOUT),
+            .unwrap_or(default_timeout),
         conditions,
         rewrite: action::read_rewrite(reader, &section),
         sticky: section.parsed("sticky", parse_sticky),
@@ -93,12 +106,14 @@ pub(crate) fn read_route(
         policies: read_policies(reader, outline, &section, shared.unwrap_or_default()),
         action: action::read_action(reader, outline, &section)?,
         host: host?,
+        attached_to,
     };
+    attached::complete_targets(reader, outline, &mut route, node);
     // A default in place of an invalid value would cause follow-up errors.
     if !name_is_valid || reader.problem_count() > problem_count {
         return None;
     }
-    checks::check_route(reader, &route, &entry.node, node);
+    checks::check_route(reader, &route, &entry.node, node, outline.is_meshed);
     Some(route)
 }
 

@@ -39,6 +39,7 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "deadline",
         "dir",
         "discovery_env",
+        "egress",
         "entrypoint",
         "env",
         "env_file",

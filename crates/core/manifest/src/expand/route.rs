@@ -35,14 +35,17 @@ impl KeyWriter<'_> {
     }
 
     fn http_route(&mut self, route: &Route) {
-        self.text("host", &route.host);
+        match &route.attached_to {
+            Some(to) => self.text("for", &format!("{}:{}", to.service, to.port)),
+            None => self.text("host", &route.host),
+        }
         self.text("path", &route.path);
         self.optional("exact", route.conditions.exact.then_some(true));
         self.list("methods", &route.conditions.methods);
         self.map("headers", &route.conditions.headers, quote_literal);
         self.map("query", &route.conditions.query, quote_literal);
         self.action(route);
-        self.value("timeout", duration(route.timeout));
+        self.optional("timeout", (!route.timeout.is_zero()).then(|| duration(route.timeout)));
         self.optional("rewrite.host", route.rewrite.host.as_deref().map(quote_literal));
         self.optional("rewrite.prefix", route.rewrite.prefix.as_deref().map(quote_literal));
         self.optional("rewrite.path", route.rewrite.path.as_deref().map(quote_literal));

@@ -15,7 +15,7 @@ use crate::reader::ManifestReader;
 use crate::section::{ManifestSection, SectionKeys, open_map};
 use crate::subscription::read_handler_endpoint;
 
-/// The keys of which a route has exactly one.
+/// The keys of which a route has exactly one, or with `for` at most one.
 pub(crate) const ACTION_KEYS: [&str; 4] = ["aggregate", "redirect", "respond", "to"];
 const PART_KEYS: SectionKeys = SectionKeys::new(&["call", "optional", "timeout"]);
 const REDIRECT_KEYS: SectionKeys = SectionKeys::new(&["host", "port", "scheme", "status"]);
@@ -31,6 +31,9 @@ pub(super) fn read_action(
     section: &ManifestSection<'_>,
 ) -> Option<RouteAction> {
     let Some(entry) = section.one_of(&ACTION_KEYS) else {
+        if section.get("for").is_some() {
+            return Some(RouteAction::Forward);
+        }
         return section.require("to", TO_HELP).and(None);
     };
     if let Some(node) = section.get("tcp") {

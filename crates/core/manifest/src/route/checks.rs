@@ -20,6 +20,7 @@ pub(super) fn check_route(
     route: &Route,
     own: &TomlNode,
     merged: &TomlNode,
+    is_meshed: bool,
 ) {
     let reject = |action: &str, keys: &[&str]| {
         for entry in keys.iter().filter_map(|key| own.entry(key)) {
@@ -46,7 +47,7 @@ pub(super) fn check_route(
         }
         RouteAction::Tcp { .. } => return check_tcp(reader, route, merged),
     }
-    check_consumer_uses(reader, route, merged);
+    check_consumer_uses(reader, route, merged, is_meshed);
     if route.tls == Some(RouteTls::Acme) && !is_public_name(&route.host) {
         let message = format!("\"auto\" needs one public host name, found {:?}", route.host);
         let help = r#"set host, or write "local" or { cert = "secret.NAME", key = "secret.NAME" }"#;
@@ -102,16 +103,28 @@ fn check_tcp(reader: &ManifestReader<'_>, route: &Route, node: &TomlNode) {
     }
 }
 
-fn check_consumer_uses(reader: &ManifestReader<'_>, route: &Route, node: &TomlNode) {
-    if route.policies.auth.as_ref().is_some_and(names_consumer) {
-        return;
-    }
+fn check_consumer_uses(
+    reader: &ManifestReader<'_>,
+    route: &Route,
+    node: &TomlNode,
+    is_meshed: bool,
+) {
+    let (problem, help) = match route.attached_to {
+        Some(_) if is_meshed => return,
+        Some(_) => {
+            ("knows its callers only in the mesh", "set mesh = true, or write \"header:NAME\"")
+        }
+        None if route.policies.auth.as_ref().is_some_and(names_consumer) => return,
+        None => (
+            "has no auth that names a consumer",
+            "add auth (forward needs headers), or write \"address\"",
+        ),
+    };
     let rates = node.get("rate").map(one_or_many).unwrap_or_default().iter();
     let rates = rates.zip(&route.policies.rates).filter(|(_, rate)| rate.by == RateKey::Consumer);
     let sticky = node.get("sticky").filter(|_| route.sticky == Some(StickyKey::Consumer));
     for node in rates.filter_map(|(node, _)| node.get("by")).chain(sticky) {
-        let message = format!("route {:?} has no auth that names a consumer", route.name);
-        reader.report_help(node, message, "add auth (forward needs headers), or write \"address\"");
+        reader.report_help(node, format!("route {:?} {problem}", route.name), help);
     }
 }
 
@@ -138,9 +151,17 @@ pub(crate) fn check_conflicts(reader: &ManifestReader<'_>, routes: &[(&TomlEntry
         }
         let RouteConditions { exact, methods, headers, query } = conditions;
         let methods: BTreeSet<_> = methods.iter().collect();
-        let key = (host, segments(route), exact, methods, headers, query);
+        let attached = route.attached_to.as_ref().map(|it| (&it.service, &it.port));
+        let key = (host, attached, segments(route), exact, methods, headers, query);
         let first = *matches.entry(key).or_insert(name);
-        if first != name {
+        if first == name {
+            continue;
+        }
+        if let Some((service, port)) = attached {
+            let message = format!("route {first:?} already matches {service}:{port}{path}");
+            let help = "give one of them another path or condition, or merge them";
+            reader.report_help(nearest(&entry.node, &["for"]), message, help);
+        } else {
             let message = format!("route {first:?} already matches {host}{path}");
             let node = entry.node.get("path").or(entry.node.get("host")).unwrap_or(&entry.node);
             reader.report_help(node, message, "give one of them another host, path or condition");

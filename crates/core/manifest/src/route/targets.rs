@@ -1,6 +1,6 @@
 //! Reads a route's `to`.
 
-use synod_spec::{Kind, Protocol, RouteTarget};
+use synod_spec::{Kind, Port, Protocol, RouteTarget};
 use synod_toml::{NodeValue, TomlNode};
 
 use crate::defaults;
@@ -20,16 +20,24 @@ const TARGETS_MAX: usize = 100;
 pub(super) const TO_HELP: &str = "to = \"api\", to = \"api:http\", or a list such as \
     [{ service = \"api\", weight = 90 }, { service = \"canary\", weight = 10 }]";
 
+/// The ports that a target may have.
+#[derive(Clone, Copy)]
+pub(super) struct TargetPorts<'a> {
+    pub(super) protocols: &'a [Protocol],
+    /// A target without a port name prefers a port with this one's name, and then its protocol.
+    pub(super) preferred: Option<&'a Port>,
+}
+
 pub(super) fn read_targets(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     node: &TomlNode,
-    protocols: &[Protocol],
+    ports: TargetPorts<'_>,
 ) -> Option<Vec<RouteTarget>> {
     let nodes = match &node.value {
         NodeValue::Array(nodes) => nodes,
         NodeValue::String(_) => {
-            return read_endpoint(reader, outline, node, protocols, defaults::ROUTE_WEIGHT)
+            return read_endpoint(reader, outline, node, ports, defaults::ROUTE_WEIGHT)
                 .map(|target| vec![target]);
         }
         _ => {
@@ -44,7 +52,7 @@ pub(super) fn read_targets(
         return None;
     }
     let parsed_targets: Vec<_> =
-        nodes.iter().map(|node| read_target(reader, outline, node, protocols)).collect();
+        nodes.iter().map(|node| read_target(reader, outline, node, ports)).collect();
     let targets = parsed_targets.into_iter().collect::<Option<Vec<_>>>()?;
     for (index, target) in targets.iter().enumerate() {
         let is_same =
@@ -65,19 +73,17 @@ fn read_target(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     node: &TomlNode,
-    protocols: &[Protocol],
+    ports: TargetPorts<'_>,
 ) -> Option<RouteTarget> {
     match node.value {
-        NodeValue::String(_) => {
-            read_endpoint(reader, outline, node, protocols, defaults::ROUTE_WEIGHT)
-        }
+        NodeValue::String(_) => read_endpoint(reader, outline, node, ports, defaults::ROUTE_WEIGHT),
         NodeValue::Table(_) => {
             let section = ManifestSection::open(reader, node, &TARGET_KEYS)?;
             let weight = section.get("weight").map_or(Some(defaults::ROUTE_WEIGHT), |node| {
                 reader.integer(node, defaults::ROUTE_WEIGHT_RANGE)
             });
             let endpoint = section.require("service", TO_HELP)?;
-            let target = read_endpoint(reader, outline, endpoint, protocols, 0)?;
+            let target = read_endpoint(reader, outline, endpoint, ports, 0)?;
             Some(RouteTarget { weight: weight?, ..target })
         }
         _ => {
@@ -89,11 +95,11 @@ fn read_target(
 }
 
 /// Reads `"service"` or `"service:port"`.
-fn read_endpoint(
+pub(super) fn read_endpoint(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     node: &TomlNode,
-    protocols: &[Protocol],
+    ports: TargetPorts<'_>,
     weight: u32,
 ) -> Option<RouteTarget> {
     let text = reader.string(node)?;
@@ -102,7 +108,7 @@ fn read_endpoint(
         None => (text.as_str(), None),
     };
     let found = match outline.services.get(name) {
-        Some(service) => find_port(service, port, protocols),
+        Some(service) => find_port(service, port, ports),
         None => Err(outline.unknown_service(name)),
     };
     match found {
@@ -114,20 +120,24 @@ fn read_endpoint(
     }
 }
 
-/// Resolves a target's port name, which defaults to the first port with one of `protocols`.
+/// Resolves a target's port name, which defaults to the first suitable port.
 fn find_port(
     service: &OutlineService<'_>,
     port: Option<&str>,
-    protocols: &[Protocol],
+    TargetPorts { protocols, preferred }: TargetPorts<'_>,
 ) -> Result<String, (String, String)> {
     let name = service.name;
     if service.kind == Kind::Task {
         let message = format!("{name:?} is a task, which takes no requests");
         return Err((message, "name a service".to_owned()));
     }
+    let similar = |like: &Port| {
+        let namesake = service.port(&like.name).ok().filter(|port| port.protocol == like.protocol);
+        namesake.or_else(|| service.first_port(&[like.protocol]))
+    };
     let port = match port {
         Some(port) => Some(service.port(port)?),
-        None => service.first_port(protocols),
+        None => preferred.and_then(similar).or_else(|| service.first_port(protocols)),
     };
     match port {
         Some(port) if protocols.contains(&port.protocol) => Ok(port.name.clone()),

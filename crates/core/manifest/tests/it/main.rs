@@ -5,6 +5,7 @@ mod config;
 mod containers;
 mod expanding;
 mod external;
+mod mesh;
 mod parsing;
 mod problems;
 mod properties;
