@@ -187,13 +187,14 @@ fn index_routes(listeners: &mut BTreeMap<String, ListenerConfig>) -> Vec<HttpRou
     routes
 }
 
-/// Gives each route the protected paths of the clusters that it reaches.
+/// Gives each route the protected paths of the clusters that it reaches. Only the gateway's routes
+/// protect paths.
 fn link_protected_paths(
     listeners: &mut BTreeMap<String, ListenerConfig>,
     routes: &mut [HttpRoute],
 ) {
     let mut paths = BTreeMap::<_, ProtectedPaths>::new();
-    for route in routes.iter().filter(|route| route.is_protected()) {
+    for route in routes.iter().filter(|route| route.is_protected() && !route.is_service_route()) {
         let route = Arc::new(route.clone());
         for target in &route.targets {
             paths.entry(target.cluster).or_default().insert(Arc::clone(&route));
@@ -202,8 +203,8 @@ fn link_protected_paths(
     let paths: BTreeMap<_, _> =
         paths.into_iter().map(|(id, paths)| (id, Arc::new(paths))).collect();
     for route in routes_mut(listeners).chain(routes) {
-        // Policies of routes do not apply to calls at a service's stable address.
-        if route.name.is_empty() && route.host == HostPattern::Any {
+        // Policies of the gateway's routes do not apply to calls at a service's stable address.
+        if route.is_service_route() && route.host == HostPattern::Any {
             continue;
         }
         let called = route.calls.iter().map(|(_, cluster)| *cluster);

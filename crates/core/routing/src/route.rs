@@ -45,6 +45,12 @@ impl HttpRoute {
         format!("{}/{}", self.app, self.name)
     }
 
+    /// Returns whether the route serves a service's own address: it is the catch-all, or has `for`.
+    #[must_use]
+    pub fn is_service_route(&self) -> bool {
+        self.name.is_empty() || self.spec.attached_to.is_some()
+    }
+
     #[must_use]
     pub fn call_cluster(&self, call: &Listener) -> Option<ClusterIndex> {
         self.calls.iter().find(|(known, _)| known == call).map(|(_, cluster)| *cluster)

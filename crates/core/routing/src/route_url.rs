@@ -7,8 +7,8 @@ use synod_spec::{Route, RouteAction};
 use crate::HostPattern;
 
 /// Returns the route's URL on a public listener that serves it, or else on the loopback gateway. A
-/// wildcard host has no URL, nor does a TCP route without public listeners. The `tls` of any
-/// route in `others` covers its whole host.
+/// wildcard host has no URL, nor does a route with `for`, or a TCP route without public listeners.
+/// The `tls` of any route in `others` covers its whole host.
 #[must_use]
 pub fn route_url<'a>(
     route: &Route,
@@ -16,6 +16,9 @@ pub fn route_url<'a>(
     loopback_port: u16,
     public_listeners: &[String],
 ) -> Option<String> {
+    if route.attached_to.is_some() {
+        return None;
+    }
     let mut listeners = public_listeners.iter().filter_map(|url| parse_listener(url));
     if let RouteAction::Tcp { port } = route.action {
         return Some(format!("tcp://{}", SocketAddr::new(listeners.next()?.1.ip(), port)));
@@ -42,7 +45,7 @@ pub(crate) fn parse_listener(url: &str) -> Option<(&str, SocketAddr)> {
 
 #[cfg(test)]
 mod tests {
-    use synod_spec::RouteTls;
+    use synod_spec::{RouteTls, ServicePort};
 
     use super::*;
 
@@ -51,6 +54,7 @@ mod tests {
         let both = ["http://[::1]:81".into(), "https://[::1]:443?proxy-protocol".into()];
         let route = |host: &str, tls| Route { host: host.into(), tls, ..Route::default() };
         let tcp = Route { action: RouteAction::Tcp { port: 5432 }, ..Route::default() };
+        let attached_to = Some(ServicePort { service: "a".into(), port: "http".into() });
         let other = route("b.test", Some(RouteTls::Local));
         for (route, listeners, expected) in [
             (route("a.test", Some(RouteTls::Local)), 2, Some("https://a.test/")),
@@ -61,6 +65,7 @@ mod tests {
             (route("*.test", None), 2, None),
             (tcp.clone(), 2, Some("tcp://[::1]:5432")),
             (tcp, 0, None),
+            (Route { attached_to, ..Route::default() }, 2, None),
         ] {
             assert_eq!(route_url(&route, [&other], 8080, &both[..listeners]).as_deref(), expected);
         }

@@ -12,6 +12,7 @@ use http::Response;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use synod_auth::{AuthRequest, AuthResult, Authenticator, Refusal};
+use synod_mesh::CALLER_HEADER;
 use synod_policy::client_network;
 use synod_routing::{BadRequestError, ErrorCause, HttpRoute, RejectionKind};
 use synod_spec::{Redirect, StickyKey};
@@ -69,7 +70,11 @@ impl Admission<'_> {
                 Err(refusal) => return self.refuse(refusal),
             }
         }
-        let consumer = identity.as_ref().and_then(|identity| identity.consumer());
+        // The manifest lets an attached route use the consumer only in the mesh, where the data
+        // plane has already replaced this header with the verified identity.
+        let is_attached = self.route.spec.attached_to.is_some();
+        let caller = is_attached.then(|| self.parts.headers.get(CALLER_HEADER).cloned()).flatten();
+        let consumer = identity.as_ref().and_then(|it| it.consumer()).or(caller.as_ref());
         let client = RateClient { address, consumer, headers: &self.parts.headers };
         chain.rates.acquire(
             |key| self.route.needs_identity(key),
@@ -138,7 +143,7 @@ impl Admission<'_> {
         if let Some(result) = auth.try_authenticate(&request) {
             return result;
         }
-        let caller = ProxyServiceCaller(Arc::downgrade(&self.downstream.proxy));
+        let caller = ProxyServiceCaller { proxy: Arc::downgrade(&self.downstream.proxy), route: self.route.name.clone() };
         auth.authenticate(&request, Arc::new(caller)).await
     }
 

@@ -76,7 +76,7 @@ impl<'a> IndexPage<'a> {
             return Self { apps };
         };
         let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-        for route in table.routes() {
+        for route in table.routes().filter(|route| route.spec.attached_to.is_none()) {
             let target = route.targets.first().map(|target| config.cluster(target.cluster));
             let names = target.and_then(|to| to.service.split_once('/'));
             let (app, service) = names.unwrap_or((&route.app, ""));

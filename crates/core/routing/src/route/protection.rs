@@ -112,7 +112,7 @@ impl UpstreamRequest<'_> {
         // Limits hold for their own host. A service's built-in host name stays open for developers.
         let is_in_scope = other.host.matches(self.request.host)
             || other.host == self.route.host
-            || restricts_access(&other.spec.policies) && !self.route.name.is_empty();
+            || restricts_access(&other.spec.policies) && !self.route.is_service_route();
         is_in_scope
             && self.request.may_meet(&other.spec.conditions)
             && !includes(&self.route.spec.policies, &other.spec.policies)

@@ -1,5 +1,6 @@
 //! Compiles the store's objects into a routing configuration.
 
+mod attached;
 mod gateway_role;
 mod internal_hosts;
 mod routes;
@@ -16,6 +17,7 @@ use synod_routing::{
 };
 use synod_spec::{App, Port, Protocol as PortProtocol, ROUTE_TIMEOUT, Service};
 
+use self::attached::AttachedRoutes;
 pub(super) use self::gateway_role::GatewayRole;
 use self::routes::MatchKey;
 use super::RejectedObject;
@@ -43,6 +45,7 @@ pub(super) fn compile_as(mirror: &StoreMirror, role: GatewayRole) -> CompiledCon
     // These come first, so that they win ties.
     compiler.routes.extend(mirror.unreadable_routes.values().flatten().cloned());
     for record in mirror.apps().values() {
+        compiler.add_clusters(&record.app);
         compiler.add_services(&record.app);
         compiler.add_routes(&record.app);
     }
@@ -83,7 +86,7 @@ impl<'a> ConfigCompiler<'a> {
         }
     }
 
-    fn add_services(&mut self, app: &'a App) {
+    fn add_clusters(&mut self, app: &'a App) {
         for service in app.services.values() {
             let built = service.ports.iter().map(|it| build_cluster(self.mirror, app, service, it));
             let clusters =
@@ -92,51 +95,88 @@ impl<'a> ConfigCompiler<'a> {
                 let id = ClusterIndex(self.clusters.len());
                 self.clusters.push(cluster);
                 self.cluster_ids.insert((&app.name, &service.name, &port.name), id);
-                self.add_port_listener(app, service, &port.name, port);
-                self.publish(app, port, id);
-            }
-            self.alias_removed_ports(app, service);
-            if let Some(port) = web_port(service) {
-                let id = self.cluster_ids[&(&*app.name, &*service.name, port)];
-                let host = format!("{}.{}.localhost", service.name, app.name);
-                let route =
-                    HttpRoute { host: HostPattern::parse(&host), ..catch_all_route(app, id) };
-                self.add_gateway_route(route, format!("service {}/{}", app.name, service.name));
             }
         }
+    }
+
+    /// Adds the services' own addresses.
+    fn add_services(&mut self, app: &App) {
+        let attached = self.compile_attached(app);
+        for service in app.services.values() {
+            for port in &service.ports {
+                let listener = self.port_listener(app, service, port, &attached);
+                self.publish(app, service, port, &listener);
+                self.add_listener(
+                    AddressKey::service(&app.name, &service.name, &port.name),
+                    listener,
+                );
+            }
+            self.alias_removed_ports(app, service, &attached);
+            self.add_service_host(app, service, &attached);
+        }
+    }
+
+    /// Adds `<service>.<app>.localhost` to the loopback listener.
+    fn add_service_host(&mut self, app: &App, service: &Service, attached: &AttachedRoutes<'_>) {
+        let Some(port) = web_port(service) else { return };
+        let name = format!("{}.{}.localhost", service.name, app.name);
+        let host = HostPattern::parse(&name);
+        let routes = attached.of(&service.name, port);
+        // Attached routes must not take requests from a route that declares this host.
+        if !routes.is_empty() && app.routes.values().all(|route| route.host != name) {
+            self.routes.extend(routes.into_iter().map(|it| HttpRoute { host: host.clone(), ..it }));
+        }
+        let id = self.cluster_ids[&(&*app.name, &*service.name, port)];
+        let route = HttpRoute { host, ..catch_all_route(app, id) };
+        self.add_gateway_route(route, format!("service {}/{}", app.name, service.name));
     }
 
     /// Points the address of a removed port at the service's first port, for clients that received
     /// it as `<NAME>_URL`. For any other removed port, the replacement is known only if a single
     /// port remains.
-    fn alias_removed_ports(&mut self, app: &App, service: &Service) {
+    fn alias_removed_ports(&mut self, app: &App, service: &Service, attached: &AttachedRoutes<'_>) {
         let Some(first) = service.ports.first() else { return };
         let is_only = service.ports.len() == 1;
         let known = self.mirror.addresses.service_ports(&app.name, &service.name);
         for (old_name, address) in known {
             let is_removed = service.ports.iter().all(|port| port.name != old_name);
             if is_removed && (is_only || address.was_first) {
-                self.add_port_listener(app, service, old_name, first);
+                let listener = self.port_listener(app, service, first, attached);
+                self.add_listener(
+                    AddressKey::service(&app.name, &service.name, old_name),
+                    listener,
+                );
             }
         }
     }
 
-    /// Adds a listener that forwards the stable address of port `name` to `port`.
-    fn add_port_listener(&mut self, app: &App, service: &Service, name: &str, port: &Port) {
+    /// Returns the listener for a port's own addresses. The catch-all comes last, and so loses ties.
+    fn port_listener(
+        &self,
+        app: &App,
+        service: &Service,
+        port: &Port,
+        attached: &AttachedRoutes<'_>,
+    ) -> ListenerConfig {
         let id = self.cluster_ids[&(&*app.name, &*service.name, &*port.name)];
-        let listener = port_listener(app, port, id);
-        self.add_listener(AddressKey::service(&app.name, &service.name, name), listener);
+        match port.protocol {
+            PortProtocol::Tcp => ListenerConfig::Tcp(id),
+            PortProtocol::Grpc | PortProtocol::Http => {
+                let routes = attached.of(&service.name, &port.name).into_iter();
+                ListenerConfig::Http(RouteTable::new(routes.chain([catch_all_route(app, id)])))
+            }
+        }
     }
 
-    fn publish(&mut self, app: &App, port: &Port, cluster: ClusterIndex) {
+    fn publish(&mut self, app: &App, service: &Service, port: &Port, listener: &ListenerConfig) {
         // On Kubernetes, only a Service can publish a port.
         if self.mirror.is_kubernetes {
             return;
         }
         for &address in &port.publish {
             let name = published_name(&app.name, address);
-            let service = self.clusters[cluster.0].service.clone();
-            self.listeners.insert(name.clone(), port_listener(app, port, cluster));
+            let service = format!("{}/{}", app.name, service.name);
+            self.listeners.insert(name.clone(), listener.clone());
             self.published.insert(name, PublishedPort { address, service });
         }
     }
@@ -175,17 +215,8 @@ impl<'a> ConfigCompiler<'a> {
     }
 }
 
-fn port_listener(app: &App, port: &Port, id: ClusterIndex) -> ListenerConfig {
-    match port.protocol {
-        PortProtocol::Tcp => ListenerConfig::Tcp(id),
-        PortProtocol::Grpc | PortProtocol::Http => {
-            ListenerConfig::Http(RouteTable::new([catch_all_route(app, id)]))
-        }
-    }
-}
-
-/// Returns a route that sends all requests to `cluster`. Responses have no time limit, because no
-/// manifest could raise it, and sagas and subscriptions have their own timeouts.
+/// Returns a route that sends all requests to `cluster`. Responses have no time limit, because
+/// services, sagas and subscriptions have their own timeouts.
 fn catch_all_route(app: &App, cluster: ClusterIndex) -> HttpRoute {
     HttpRoute {
         app: app.name.clone(),

@@ -4,6 +4,7 @@
 //! their requests. A [`Row`] is one request and the expectations about it.
 
 mod aggregation;
+mod attached;
 mod auth;
 mod client_certificates;
 mod limits;

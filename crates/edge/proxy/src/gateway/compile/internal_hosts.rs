@@ -23,8 +23,10 @@ impl ConfigCompiler<'_> {
     }
 
     fn has_policies(&self, key: &AddressKey) -> bool {
-        let AddressKey::Service { app, service, .. } = key else { return true };
-        let spec = self.mirror.apps().get(app).and_then(|record| record.app.services.get(service));
-        spec.is_some_and(|spec| spec.resilience != Resilience::default())
+        let AddressKey::Service { app, service, port } = key else { return true };
+        let Some(app) = self.mirror.apps().get(app).map(|record| &record.app) else { return false };
+        let mut attached = app.routes.values().filter_map(|route| route.attached_to.as_ref());
+        app.services.get(service).is_some_and(|spec| spec.resilience != Resilience::default())
+            || attached.any(|to| to.service == *service && to.port == *port)
     }
 }

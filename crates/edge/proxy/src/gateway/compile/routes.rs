@@ -1,4 +1,4 @@
-//! Compiles the routes that apps declare.
+//! Compiles the routes that apps declare for the gateway.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::credentials::NOT_A_GATEWAY;
 impl ConfigCompiler<'_> {
     pub(super) fn add_routes(&mut self, app: &App) {
         let referenced = referenced_routes(app);
-        for spec in app.routes.values() {
+        for spec in app.routes.values().filter(|spec| spec.attached_to.is_none()) {
             let object = format!("route {}/{}", app.name, spec.name);
             let route = self.compile_route(&app.name, spec);
             if let Some(reason) = route.unavailable.clone() {
@@ -72,7 +72,7 @@ impl ConfigCompiler<'_> {
     }
 
     /// Resolves a route's services. The route is unavailable if one of them is unusable.
-    fn compile_route(&self, app: &str, spec: &Route) -> HttpRoute {
+    pub(super) fn compile_route(&self, app: &str, spec: &Route) -> HttpRoute {
         let mut unavailable = None;
         let mut resolve = |service: &str, port: &str| {
             let cluster = self.cluster(app, service, port, spec);
@@ -103,7 +103,7 @@ impl ConfigCompiler<'_> {
         }
     }
 
-    fn cluster(
+    pub(super) fn cluster(
         &self,
         app: &str,
         service: &str,

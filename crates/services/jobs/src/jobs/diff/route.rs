@@ -17,9 +17,11 @@ pub(super) fn changed_fields(old: &Route, new: &Route) -> Vec<String> {
         sticky,
         tls,
         policies,
+        attached_to,
     } = old;
     let RouteConditions { exact, methods, headers, query } = conditions;
     let mut fields = vec![
+        ("for", *attached_to != new.attached_to),
         ("host", *host != new.host),
         ("path", *path != new.path),
         ("exact", *exact != new.conditions.exact),
