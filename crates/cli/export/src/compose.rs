@@ -38,6 +38,11 @@ pub(crate) fn run(session: &CliSession, args: &ComposeArgs) -> Result<Exit> {
         registry: args.registry.as_deref(),
         config_value: &|name, key| configs.get(name)?.lookup(key).ok(),
     };
-    let project = export(&app, &options);
+    let mut project = export(&app, &options);
+    if app.mesh.is_some() {
+        project
+            .omissions
+            .insert("mesh: there is no mesh; every service can call every other".into());
+    }
     output::print(&session.terminal, &[project.document], project.omissions)
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use synod_cli_app::config_sources;
 use synod_cli_session::CliSession;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
-use synod_k8s::{ExportOptions, Installation, export};
+use synod_k8s::{ExportOptions, Installation, MeshProvider, export};
 use synod_operation::{Failure, FailureKind};
 use synod_term::Exit;
 
@@ -19,6 +19,10 @@ pub(crate) struct K8sArgs {
     /// The Gateway that the routes attach to
     #[arg(long, value_name = "[NAMESPACE/]NAME", default_value = "gateway")]
     gateway: String,
+
+    /// What enforces the app's rules; required if the app has `mesh`
+    #[arg(long, value_name = "MESH", value_parser = MeshProvider::CHOICES)]
+    mesh: Option<String>,
 
     /// Name built images PREFIX/APP-SERVICE
     #[arg(long, value_name = "PREFIX")]
@@ -40,6 +44,13 @@ pub(crate) struct K8sArgs {
 pub(crate) fn run(session: &CliSession, args: &K8sArgs) -> Result<Exit> {
     let app = manifest_file::read(&args.manifest, session)?;
     output::require_image(&app)?;
+    if app.mesh.is_some() && args.mesh.is_none() {
+        let message = format!(
+            "{} has `mesh`; add --mesh istio, linkerd or network-policy, or none to omit its rules",
+            app.name
+        );
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
     let options = ExportOptions {
         configs: config_sources::read(&app, &session.terminal)?,
         cluster: Installation {
@@ -47,6 +58,7 @@ pub(crate) fn run(session: &CliSession, args: &K8sArgs) -> Result<Exit> {
             pull_secret: args.pull_secret.clone(),
             storage_class: args.storage_class.clone(),
             volume_size: Some(args.volume_size.clone()),
+            mesh: args.mesh.as_ref().and_then(|name| name.parse().ok()),
             ..Installation::default()
         },
         gateway: args.gateway.clone(),

@@ -9,6 +9,7 @@ use clap::{Args, value_parser};
 use serde_json::{Value, json};
 use synod_cli_session::CliSession;
 use synod_images::ImageStore;
+use synod_k8s::MeshProvider;
 use synod_kube_install::{InstallSettings, Installer, render};
 use synod_oci::{ImageReference, Platform};
 use synod_operation::{Failure, FailureKind};
@@ -43,6 +44,10 @@ pub(crate) struct InstallArgs {
     /// The type of the gateways' Service [default: the first]
     #[arg(long, value_name = "TYPE", value_parser = ["LoadBalancer", "NodePort", "ClusterIP"])]
     service_type: Option<String>,
+
+    /// What enforces the rules of apps with `mesh` [default: none]
+    #[arg(long, value_name = "MESH", value_parser = MeshProvider::CHOICES)]
+    mesh: Option<String>,
 
     /// The CPU request of each server and gateway, in thousandths of a core [default: 100]
     #[arg(long, value_name = "N")]
@@ -93,6 +98,7 @@ impl InstallArgs {
         settings.cpu_millis = self.cpu_millis.unwrap_or(settings.cpu_millis);
         settings.uid = self.uid.unwrap_or(settings.uid);
         let apps = &mut settings.installation;
+        apps.mesh = self.mesh.as_ref().map_or(apps.mesh, |name| name.parse().ok());
         for (saved, given) in [
             (&mut apps.registry, &self.registry),
             (&mut apps.pull_secret, &self.pull_secret),

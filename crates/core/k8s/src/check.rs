@@ -71,7 +71,7 @@ fn check_names(app: &App) -> Vec<Unsupported> {
         let key = format!("service.{}", service.name);
         let aliases = service.container.iter().flat_map(|container| &container.aliases);
         wanted.extend(aliases.map(|alias| (alias.clone(), format!("{key}.aliases"))));
-        for port in service.ports.iter().filter(|port| uses_gateway(service, port)) {
+        for port in service.ports.iter().filter(|port| uses_gateway(app, service, port)) {
             let name = names::gateway_service(&service.name, &port.name);
             wanted.push((name, format!("{key}.ports.{}", port.name)));
         }
@@ -253,6 +253,7 @@ impl ServiceChecker<'_> {
             without_init: _,
             without_discovery_env: _,
             shm_size: _,
+            meshed: _,
         } = container;
         let remedy = "every Pod is on the cluster's network; remove the key";
         self.refuse_if(*network != NetworkMode::Private, "network", remedy);

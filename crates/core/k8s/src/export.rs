@@ -11,11 +11,13 @@ use synod_spec::{App, FileSource, ImageSource, Resilience, Service, TemplateSegm
 use crate::check::check_services;
 use crate::render::{RenderMode, render};
 use crate::shape::{NumericUser, exported_secret, secret_key};
-use crate::{Installation, RenderError, ServiceValues, Unsupported};
+use crate::{Installation, RenderError, ServiceValues, Unsupported, mesh};
+
+pub(crate) use routes::HTTP_METHODS;
 
 pub struct ExportOptions {
     pub configs: BTreeMap<String, ConfigContent>,
-    /// The registry and the storage settings. Exported objects have no namespace.
+    /// The registry, the mesh and the storage settings. Exported objects have no namespace.
     pub cluster: Installation,
     /// The Gateway that the routes attach to: `NAME` or `NAMESPACE/NAME`.
     pub gateway: String,
@@ -56,6 +58,9 @@ pub fn export(app: &App, options: &ExportOptions) -> Result<ExportedApp, RenderE
     for route in app.routes.values() {
         objects.extend(routes::export(app, route, &options.gateway, &mut omissions));
     }
+    let (policies, problems) = mesh::render(app, options.cluster.mesh, RenderMode::Export);
+    objects.extend(policies);
+    omissions.extend(problems);
     for key in secret_keys {
         let remedy = format!("create the Secret {} with the key {key}", exported_secret(app));
         omissions.push(Unsupported::new(format!("secret.{key}"), remedy));
@@ -177,6 +182,7 @@ fn omitted_tables(app: &App, options: &ExportOptions) -> Vec<Unsupported> {
         services: _,
         routes: _,
         secrets: _,
+        mesh: _,
     } = app;
     let keys = (subscriptions.keys().map(|name| format!("subscription.{name}")))
         .chain(sagas.keys().map(|name| format!("saga.{name}")))

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::MeshProvider;
+
 /// The key of the [`Installation`] in the keyspace `synod`. Only a store on Kubernetes has it.
 pub const INSTALLATION_KEY: &str = "kubernetes";
 
@@ -19,4 +21,7 @@ pub struct Installation {
     pub volume_size: Option<String>,
     /// The type of public Services; `None` for `LoadBalancer`.
     pub service_type: Option<String>,
+    /// Enforces the rules of apps with `mesh`. Without one, such apps are refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshProvider>,
 }

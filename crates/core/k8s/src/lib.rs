@@ -4,6 +4,7 @@ mod check;
 mod export;
 mod installation;
 mod kind;
+mod mesh;
 pub mod names;
 mod problems;
 mod render;
@@ -13,6 +14,7 @@ pub use check::{Unsupported, check};
 pub use export::{ExportOptions, ExportedApp, export};
 pub use installation::{INSTALLATION_KEY, Installation};
 pub use kind::ObjectKind;
+pub use mesh::{MeshProvider, render_mesh};
 pub use problems::{PodProblem, PodProblems, ProblemFinder};
 pub use render::{
     RenderError, SecretValue, ServiceValues, render_routes, render_service, service_environment,

@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 use synod_document::ConfigContent;
 use synod_spec::{App, Container, Service};
 
-use crate::{Installation, ObjectKind, names};
+use crate::shape::service_account;
+use crate::{Installation, MeshProvider, ObjectKind, names};
 
 pub use environment::service_environment;
 pub use network::{render_routes, service_urls};
@@ -84,6 +85,9 @@ pub(crate) fn render(
     let template = renderer.pod_template(&sources, &storage)?;
     objects.extend(renderer.discovery_config_map());
     objects.extend(renderer.services());
+    let account = renderer.account();
+    objects
+        .extend(account.map(|name| renderer.object(ObjectKind::ServiceAccount, &name, json!({}))));
     objects.extend(storage.claims);
     objects.push(renderer.workload(template, storage.claim_templates));
     objects.iter_mut().for_each(remove_unset);
@@ -109,6 +113,15 @@ impl ServiceRenderer<'_> {
         object(kind, name, &self.labels(), body)
     }
 
+    /// Returns the mesh whose proxy runs in the service's Pods.
+    fn sidecar(&self) -> Option<MeshProvider> {
+        self.installation.mesh.filter(|provider| provider.has_sidecars() && self.app.mesh.is_some())
+    }
+
+    fn account(&self) -> Option<String> {
+        self.sidecar().map(|_| service_account(&self.app.name, &self.service.name))
+    }
+
     fn suffixed(&self, suffix: &str) -> String {
         format!("{}-{suffix}", self.service.name)
     }
@@ -129,7 +142,7 @@ pub(crate) fn labels(mode: RenderMode, app: &str, service: Option<&str>) -> Valu
     labels
 }
 
-fn object(kind: ObjectKind, name: &str, labels: &Value, mut body: Value) -> Value {
+pub(crate) fn object(kind: ObjectKind, name: &str, labels: &Value, mut body: Value) -> Value {
     body["apiVersion"] = kind.api_version().into();
     body["kind"] = kind.to_string().into();
     body["metadata"] = json!({ "name": name, "labels": labels });

@@ -26,10 +26,21 @@ pub fn port_numbers(service: &Service) -> BTreeMap<String, u16> {
     service.ports.iter().map(|port| (port.name.clone(), service.static_port(port))).collect()
 }
 
-/// Returns whether other services call the port through the gateways, which apply its policies.
+/// Returns whether other services call the port through the gateways, which apply its policies and
+/// its routes with `for`. A gateway would hide the caller from a mesh.
 #[must_use]
-pub fn uses_gateway(service: &Service, port: &Port) -> bool {
-    port.protocol != Protocol::Tcp && service.resilience != Resilience::default()
+pub fn uses_gateway(app: &App, service: &Service, port: &Port) -> bool {
+    let mut attached = app.routes.values().filter_map(|route| route.attached_to.as_ref());
+    app.mesh.is_none()
+        && port.protocol != Protocol::Tcp
+        && (service.resilience != Resilience::default()
+            || attached.any(|to| to.service == service.name && to.port == port.name))
+}
+
+/// Returns the name of a meshed service's `ServiceAccount`. Linkerd needs a DNS label, and the hash
+/// keeps `a-b/c` and `a/b-c` apart.
+pub(crate) fn service_account(app: &str, service: &str) -> String {
+    format!("{:.52}-{}", format!("{app}-{service}"), short_hash(&[app, service]))
 }
 
 pub(crate) fn uses_slot(service: &Service) -> bool {

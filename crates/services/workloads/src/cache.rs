@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{BoxStream, StreamExt, select_all};
 use serde_json::Value;
-use synod_k8s::{ObjectKind, names};
+use synod_k8s::{MeshProvider, ObjectKind, names};
 use synod_kube::{KubeClient, WatchEvent};
 
 use crate::meta::{Meta, Owner, describe, text, time_ms};
 use crate::object::{ObjectId, ObservedObject, WorkloadCondition};
 use crate::pod::Pod;
 
-const KINDS: [ObjectKind; 9] = [
+pub(crate) const KINDS: [ObjectKind; 9] = [
     ObjectKind::ConfigMap,
     ObjectKind::DaemonSet,
     ObjectKind::Deployment,
@@ -50,15 +50,19 @@ pub(crate) struct ObjectCache {
     owners: BTreeMap<ObjectId, Owner>,
     failures: BTreeMap<String, CreateFailure>,
     listed: BTreeSet<ObjectKind>,
+    pub(crate) mesh_kinds: &'static [ObjectKind],
     /// The errors of the interrupted watches.
     pub(crate) errors: BTreeMap<ObjectKind, String>,
 }
 
 pub(crate) type CacheEvent = (ObjectKind, WatchEvent<CacheItem>);
 
-pub(crate) fn watch(kube: &KubeClient) -> BoxStream<'static, CacheEvent> {
+pub(crate) fn watch(
+    kube: &KubeClient,
+    mesh_kinds: &[ObjectKind],
+) -> BoxStream<'static, CacheEvent> {
     let labels = format!("{}={},{}", names::MANAGED_BY_LABEL, names::MANAGER, names::APP_LABEL);
-    select_all(KINDS.map(|kind| {
+    select_all(KINDS.iter().chain(mesh_kinds).map(|&kind| {
         let labels = ("labelSelector", labels.clone());
         let events = match kind {
             ObjectKind::Event => {
@@ -91,9 +95,16 @@ impl CacheItem {
 }
 
 impl ObjectCache {
-    /// Returns whether every kind has been listed, so that an absent object does not exist.
+    pub(crate) fn new(mesh: Option<MeshProvider>) -> Self {
+        Self { mesh_kinds: mesh.map(MeshProvider::kinds).unwrap_or_default(), ..Self::default() }
+    }
+
+    /// Returns whether every kind has been listed, so that an absent object does not exist. A mesh
+    /// that was uninstalled must not stop the apps without one, so its kinds may also have failed.
     pub(crate) fn is_complete(&self) -> bool {
-        self.listed.len() == KINDS.len()
+        let is_listed = |kind| self.listed.contains(kind);
+        KINDS.iter().all(is_listed)
+            && self.mesh_kinds.iter().all(|kind| is_listed(kind) || self.errors.contains_key(kind))
     }
 
     pub(crate) fn get(&self, owner: &Owner) -> &OwnedObjects {

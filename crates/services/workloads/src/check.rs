@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use synod_k8s::{Installation, ObjectKind, ServiceValues, render_routes, render_service};
-use synod_kube::{KubeClient, WriteMode};
+use synod_k8s::{Installation, MeshProvider, ObjectKind, ServiceValues, render_service};
+use synod_kube::{KubeClient, KubeError, WriteMode};
 use synod_spec::App;
 
 use crate::apply::{CheckError, apply_object};
+use crate::desired::render_shared;
 use crate::object::DesiredObject;
 
 const CONCURRENT_REQUESTS: usize = 8;
@@ -21,6 +22,9 @@ pub async fn check_app(
     installation: &Installation,
     app: &App,
 ) -> Result<(), CheckError> {
+    if let Some(provider) = app.mesh.as_ref().and(installation.mesh) {
+        check_mesh_access(kube, provider).await?;
+    }
     for objects in render_app(installation, app)?.chunks(CONCURRENT_REQUESTS) {
         let mut checks = Vec::new();
         for object in objects {
@@ -31,8 +35,27 @@ pub async fn check_app(
     Ok(())
 }
 
+async fn check_mesh_access(kube: &KubeClient, provider: MeshProvider) -> Result<(), CheckError> {
+    for kind in provider.kinds() {
+        let (name, version) = (provider.name(), kind.api_version());
+        return Err(CheckError::Refused(match kube.list(*kind, &[("limit", "1")]).await {
+            Ok(_) => continue,
+            Err(KubeError::Status { code: 403, .. }) => format!(
+                "mesh: the servers may not read {kind} of {version}; run `synod kube install \
+                 --mesh {name}` to extend their Role"
+            ),
+            Err(KubeError::Status { code: 404, .. }) => format!(
+                "mesh: the cluster has no {kind} of {version}; install {name}, or run `synod kube \
+                 install` with another --mesh"
+            ),
+            Err(error) => return Err(error.into()),
+        }));
+    }
+    Ok(())
+}
+
 fn render_app(installation: &Installation, app: &App) -> Result<Vec<DesiredObject>, CheckError> {
-    let mut bodies = render_routes(app, installation);
+    let mut bodies = render_shared(app, installation).map_err(CheckError::Refused)?;
     for service in app.services.values() {
         let rendered = render_service(app, service, &ServiceValues::default(), installation);
         bodies.extend(rendered.map_err(|error| CheckError::Refused(error.to_string()))?);

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use synod_config::ConfigStore;
 use synod_jobs::Versioned;
-use synod_k8s::{Installation, SecretValue, ServiceValues, port_numbers, render_service};
+use synod_k8s::{
+    Installation, SecretValue, ServiceValues, port_numbers, render_mesh, render_routes,
+    render_service,
+};
 use synod_placement::Job;
 use synod_registry::RegisteredPort;
 use synod_secrets::{SecretStore, ServiceTokenKey};
@@ -40,6 +43,15 @@ pub(crate) async fn fetch_values(
         values.secrets.insert(name.clone(), SecretValue { current, previous });
     }
     Ok(values)
+}
+
+/// Returns the objects that belong to no service, or a line for each key that the mesh lacks.
+pub(crate) fn render_shared(app: &App, installation: &Installation) -> Result<Vec<Value>, String> {
+    let mut bodies = render_mesh(app, installation).map_err(|problems| {
+        Vec::from_iter(problems.iter().map(ToString::to_string)).join("\n  ")
+    })?;
+    bodies.extend(render_routes(app, installation));
+    Ok(bodies)
 }
 
 pub(crate) fn render_job(

@@ -129,6 +129,12 @@ impl Planner<'_> {
         self.desired.iter().all(|new| !is_value(new.id.0) || self.has(new))
     }
 
+    /// Returns whether every object has been applied in its current form.
+    pub(crate) fn is_applied(&self) -> bool {
+        let digest = |id| self.owned.objects.get(id).map(|old| &old.digest);
+        self.desired.iter().all(|new| digest(&new.id) == Some(&new.digest))
+    }
+
     pub(crate) fn has_outdated_pods(&self) -> bool {
         let stamp = self.desired.last().and_then(|workload| workload.stamp.as_ref());
         self.owned.pods.values().any(|pod| pod.is_running() && Some(&pod.stamp) != stamp)

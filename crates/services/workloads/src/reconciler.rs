@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use synod_config::ConfigStore;
 use synod_controller::{Epoch, LoopCandidate, RoundError};
 use synod_jobs::{AppState, ControlLoopOptions, keys};
-use synod_k8s::{Installation, render_routes};
+use synod_k8s::Installation;
 use synod_kube::{KubeClient, WatchEvent};
 use synod_placement::{JobState, Phase};
 use synod_secrets::SecretStore;
@@ -19,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::apply::CheckError;
 use crate::cache::{self, CacheEvent, ObjectCache};
-use crate::desired::{fetch_values, render_job, to_objects};
+use crate::desired::{fetch_values, render_job, render_shared, to_objects};
 use crate::meta::{Owner, one_line};
 use crate::metrics::LoopMetrics;
 use crate::mirror::PodMirror;
@@ -87,14 +87,15 @@ impl<'a> Reconciler<'a> {
         Self {
             context,
             records: StoreRecords::new(context.store.clone(), epoch),
-            cache: ObjectCache::default(),
+            cache: ObjectCache::new(context.installation.mesh),
             writer: KubeWriter::new(&context.kube, &context.metrics),
             rendered: BTreeMap::new(),
         }
     }
 
     async fn run(&mut self) -> Result<Infallible, RoundError> {
-        let mut events = cache::watch(&self.context.kube).ready_chunks(EVENTS_PER_ROUND);
+        let mut events =
+            cache::watch(&self.context.kube, self.cache.mesh_kinds).ready_chunks(EVENTS_PER_ROUND);
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -182,7 +183,7 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Renders the app's routes and jobs, if they have changed.
+    /// Renders the app's routes, policies and jobs, if they have changed.
     async fn render(&mut self, app: &str) {
         let WorkloadLoop { store, configs, secrets, installation, .. } = self.context;
         let Ok(state) = self.records.jobs.app(app) else { return };
@@ -196,7 +197,9 @@ impl<'a> Reconciler<'a> {
                 continue;
             }
             let objects = match job {
-                None => Ok(to_objects(render_routes(manifest, installation))),
+                None => render_shared(manifest, installation)
+                    .map(to_objects)
+                    .map_err(|error| one_line(&error)),
                 Some(job) if job.value.state != JobState::Run => Ok(Vec::new()),
                 Some(job) => fetch_values(&**store, configs, secrets, job)
                     .await
@@ -215,7 +218,10 @@ impl<'a> Reconciler<'a> {
 
     fn plan(&self, view: AppView<'_>, owner: &Owner) -> Vec<Action> {
         let goal = match view.job(&owner.service) {
-            Some(job) => view.goal(job),
+            Some(job) => match view.goal(job) {
+                Goal::Run if self.policy_wait_reason(view).is_some() => Goal::Wait,
+                goal => goal,
+            },
             None if owner.service.is_empty() && !is_removed(view) => Goal::Run,
             None => {
                 return Planner { desired: &[], owned: self.cache.get(owner) }.plan(Goal::Remove);
@@ -232,12 +238,25 @@ impl<'a> Reconciler<'a> {
         actions
     }
 
+    /// Returns the reason to start no Pod of a meshed app, because it would be open to every caller.
+    fn policy_wait_reason(&self, view: AppView<'_>) -> Option<String> {
+        view.state.record.as_ref()?.value.app.mesh.as_ref()?;
+        let owner = Owner::new(view.name, "");
+        if self.planner(&owner).is_some_and(|planner| planner.is_applied()) {
+            return None;
+        }
+        let error = self.rendered.get(&owner).and_then(|new| new.objects.as_ref().err().cloned());
+        let error = error.or_else(|| Some(one_line(&self.writer.error(&owner)?.to_string())));
+        Some(error.unwrap_or_else(|| "the mesh's policies are not applied yet".to_owned()))
+    }
+
     /// Returns the operations that make the store match the owner's Pods.
     fn mirror(&self, view: AppView<'_>, owner: &Owner) -> Vec<Op> {
         let stored = view.state.instances_of(&owner.service);
         let (mut instances, mut registrations) = (Vec::new(), Vec::new());
         if let Some(job) = view.job(&owner.service) {
             let mut wait_reasons = view.wait_reasons(job);
+            wait_reasons.extend(self.policy_wait_reason(view));
             if let Some(CheckError::Unavailable(error)) = self.writer.error(owner) {
                 wait_reasons.push(one_line(&error.to_string()));
             }

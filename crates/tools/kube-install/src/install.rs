@@ -41,6 +41,7 @@ impl Installer<'_> {
     /// Checks all objects before it changes one, and waits for the Pods.
     pub async fn install(&self, settings: &InstallSettings) -> Result<()> {
         self.check_volumes(settings).await?;
+        self.check_mesh(settings).await?;
         self.create_namespace().await?;
         let mut objects = render(settings);
         for (kind, object) in &mut objects {
@@ -99,6 +100,41 @@ impl Installer<'_> {
             _ => return Ok(()),
         };
         Err(Failure::new(FailureKind::Conflict, message).into())
+    }
+
+    /// Fails if the cluster lacks the mesh, or if apps still have the objects of another.
+    async fn check_mesh(&self, settings: &InstallSettings) -> Result<()> {
+        let conflict = |message: String| Err(Failure::new(FailureKind::Conflict, message).into());
+        let new = settings.installation.mesh;
+        let old = self.saved_settings().await?.and_then(|old| old.installation.mesh);
+        if let Some(old) = old.filter(|old| Some(*old) != new) {
+            let kind = if old.has_sidecars() {
+                ObjectKind::ServiceAccount
+            } else {
+                ObjectKind::NetworkPolicy
+            };
+            let objects = self.kube.list(kind, &[("labelSelector", names::APP_LABEL)]).await?;
+            let mut apps = objects.iter().map(|it| &it["metadata"]["labels"][names::APP_LABEL]);
+            if let Some(app) = apps.find_map(Value::as_str) {
+                return conflict(format!(
+                    "--mesh cannot change while app {app} uses {}; deploy it with mesh = false first",
+                    old.name()
+                ));
+            }
+        }
+        let Some(provider) = new else { return Ok(()) };
+        for kind in provider.kinds().iter().filter(|kind| !kind.group().is_empty()) {
+            let version = kind.api_version();
+            let found =
+                self.kube.request(Method::GET, &format!("/apis/{version}"), &[], None).await;
+            if found.is_err_and(|error| error.has_status(404)) {
+                return conflict(format!(
+                    "the cluster does not serve {version}; install or upgrade {}, or choose another --mesh",
+                    provider.name()
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn create_namespace(&self) -> Result<()> {

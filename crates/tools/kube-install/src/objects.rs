@@ -1,8 +1,8 @@
 //! The objects of an installation.
 
 use serde_json::{Value, json};
-use synod_k8s::ObjectKind;
 use synod_k8s::names::{self, GATEWAYS, SERVERS};
+use synod_k8s::{MeshProvider, ObjectKind};
 use synod_nodes::API_PORT;
 
 use crate::pods::{self, ACME_CA_FILE, DATA_VOLUME, GATEWAY, SERVER, labels};
@@ -31,10 +31,10 @@ pub fn render(settings: &InstallSettings) -> Vec<(ObjectKind, Value)> {
     }});
     let ports = json!([{"name": "apps", "port": names::APP_API_PORT}, node_port]);
     let ready_servers = json!({"spec": {"selector": labels(SERVER), "ports": ports}});
-    vec![
+    let mut objects = vec![
         object(ObjectKind::ConfigMap, SETTINGS, json!({"data": saved})),
         object(ObjectKind::ServiceAccount, SERVERS, json!({})),
-        object(ObjectKind::Role, SERVERS, role()),
+        object(ObjectKind::Role, SERVERS, role(settings.installation.mesh)),
         object(ObjectKind::RoleBinding, SERVERS, binding),
         object(ObjectKind::Service, SERVERS, headless),
         object(ObjectKind::Service, names::APP_API_SERVICE, ready_servers),
@@ -43,7 +43,11 @@ pub fn render(settings: &InstallSettings) -> Vec<(ObjectKind, Value)> {
         object(ObjectKind::PodDisruptionBudget, GATEWAYS, disruption_budget(GATEWAY)),
         object(ObjectKind::StatefulSet, SERVERS, servers(settings)),
         object(ObjectKind::Deployment, GATEWAYS, gateways(settings)),
-    ]
+    ];
+    if settings.has_sidecars() {
+        objects.insert(1, object(ObjectKind::ServiceAccount, GATEWAYS, json!({})));
+    }
+    objects
 }
 
 pub(crate) fn object(kind: ObjectKind, name: &str, mut body: Value) -> (ObjectKind, Value) {
@@ -63,10 +67,10 @@ pub(crate) fn is_owned(object: &Value) -> bool {
     labels[names::MANAGED_BY_LABEL] == names::MANAGER && labels[names::COMPONENT_LABEL].is_string()
 }
 
-fn role() -> Value {
+fn role(mesh: Option<MeshProvider>) -> Value {
     let rule = |group: &str, resources: &[&str], verbs: &[&str]| json!({"apiGroups": [group], "resources": resources, "verbs": verbs});
     let manage = ["get", "list", "watch", "create", "patch", "delete"];
-    json!({"rules": [
+    let mut rules = vec![
         rule("", &["configmaps", "secrets", "services"], &manage),
         rule("apps", &["daemonsets", "deployments", "statefulsets"], &manage),
         rule("batch", &["jobs"], &manage),
@@ -76,7 +80,10 @@ fn role() -> Value {
         rule("", &["pods/exec"], &["get", "create"]),
         rule("", &["events"], &["list", "watch"]),
         rule(METRICS_GROUP, &["pods"], &["list"]),
-    ]})
+    ];
+    let mesh_kinds = mesh.into_iter().flat_map(MeshProvider::kinds);
+    rules.extend(mesh_kinds.map(|kind| rule(kind.group(), &[&kind.resource()], &manage)));
+    json!({"rules": rules})
 }
 
 fn public_service(settings: &InstallSettings) -> Value {
@@ -119,4 +126,32 @@ fn gateways(settings: &InstallSettings) -> Value {
         "selector": {"matchLabels": labels(GATEWAY)},
         "template": pods::gateway(settings),
     }})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rendered(mesh: Option<MeshProvider>) -> String {
+        let mut settings = InstallSettings::default();
+        settings.installation.mesh = mesh;
+        json!(render(&settings)).to_string()
+    }
+
+    #[test]
+    fn only_a_mesh_adds_rights_and_sidecars() {
+        let account = r#""serviceAccountName":"synod-gateway""#;
+        for (mesh, words) in [
+            (MeshProvider::Istio, &["peerauthentications", "sidecar.istio.io/inject", account][..]),
+            (MeshProvider::Linkerd, &["httproutes", "linkerd.io/inject", account]),
+            (MeshProvider::NetworkPolicy, &["networkpolicies", "mesh"]),
+        ] {
+            for word in words {
+                assert!(
+                    rendered(Some(mesh)).contains(word) && !rendered(None).contains(word),
+                    "{word}"
+                );
+            }
+        }
+    }
 }

@@ -41,6 +41,9 @@ pub(crate) fn gateway(settings: &InstallSettings) -> Value {
     let mut pod = template(GATEWAY, settings);
     let spec = &mut pod["spec"];
     spec["automountServiceAccountToken"] = false.into();
+    if settings.has_sidecars() {
+        spec["serviceAccountName"] = names::GATEWAYS.into();
+    }
     push(&mut spec["volumes"], json!({"name": DATA_VOLUME, "emptyDir": {}}));
     let container = &mut spec["containers"][0];
     let token =
@@ -96,7 +99,11 @@ fn template(component: &str, settings: &InstallSettings) -> Value {
     if let Some(name) = &settings.installation.pull_secret {
         spec["imagePullSecrets"] = json!([{"name": name}]);
     }
-    json!({"metadata": {"labels": labels(component)}, "spec": spec})
+    let mut metadata = json!({"labels": labels(component)});
+    if let Some(provider) = settings.installation.mesh {
+        provider.inject_outbound(&mut metadata);
+    }
+    json!({"metadata": metadata, "spec": spec})
 }
 
 fn environment(component: &str, settings: &InstallSettings) -> Vec<Value> {

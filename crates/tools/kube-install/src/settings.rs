@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use synod_k8s::Installation;
+use synod_k8s::{Installation, MeshProvider};
 use synod_operation::{Failure, FailureKind};
 
 /// The name of the `ConfigMap` with the settings, and of the Secret with the confidential ones.
@@ -78,6 +78,10 @@ impl InstallSettings {
             if SECRET_VARIABLES.contains(&name) { &mut self.secrets } else { &mut self.variables };
         table.insert(name.to_owned(), value);
         Ok(())
+    }
+
+    pub(crate) fn has_sidecars(&self) -> bool {
+        self.installation.mesh.is_some_and(MeshProvider::has_sidecars)
     }
 
     /// Fails if the volumes of a cluster with the settings `old` would not work with these.

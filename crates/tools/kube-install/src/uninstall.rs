@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use synod_k8s::ObjectKind;
 use synod_k8s::names::{APP_LABEL, COMPONENT_LABEL, MANAGED_BY_LABEL, MANAGER};
+use synod_k8s::{MeshProvider, ObjectKind};
 use synod_kube::KubeClient;
 use synod_operation::{Failure, FailureKind};
 use tokio::time::sleep;
@@ -26,7 +26,10 @@ pub struct Leftovers {
 
 pub async fn uninstall(kube: &KubeClient) -> Result<Leftovers> {
     let mut is_found = false;
-    for (kind, object) in render(&InstallSettings::default()).into_iter().rev() {
+    // An installation with sidecars has every object that another can have.
+    let mut settings = InstallSettings::default();
+    settings.installation.mesh = Some(MeshProvider::Istio);
+    for (kind, object) in render(&settings).into_iter().rev() {
         let name = metadata(&object, "name");
         let Some(existing) = kube.get(kind, name).await?.filter(is_owned) else { continue };
         is_found = true;

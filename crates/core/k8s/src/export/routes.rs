@@ -14,7 +14,7 @@ use crate::Unsupported;
 use crate::render::{RenderMode, labels, remove_unset};
 use crate::shape::find_port;
 
-const METHODS: [&str; 9] =
+pub(crate) const HTTP_METHODS: [&str; 9] =
     ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"];
 
 pub(super) fn export(
@@ -26,6 +26,10 @@ pub(super) fn export(
     let mut omit = |key: &str, remedy: &str| {
         omissions.push(Unsupported::new(format!("route.{}.{key}", route.name), remedy));
     };
+    if route.attached_to.is_some() {
+        omit("for", "the route is left out; calls go straight to the Service");
+        return None;
+    }
     if route.is_tcp() {
         omit("tcp", "the route is left out; use publish = \"0.0.0.0:PORT\" on its target's port");
         return None;
@@ -93,6 +97,7 @@ fn list_omitted_keys(route: &Route, omit: &mut impl FnMut(&str, &str)) -> bool {
         to: _,
         timeout: _,
         rewrite: _,
+        attached_to: _,
     } = route;
     let Policies {
         allow,
@@ -133,7 +138,7 @@ fn list_omitted_keys(route: &Route, omit: &mut impl FnMut(&str, &str)) -> bool {
         ("allow", !allow.is_empty()),
         ("auth", auth.is_some()),
         ("deny", !deny.is_empty()),
-        ("methods", conditions.methods.iter().any(|method| !METHODS.contains(&&**method))),
+        ("methods", conditions.methods.iter().any(|method| !HTTP_METHODS.contains(&&**method))),
         ("respond", matches!(action, RouteAction::Respond(_))),
     ]));
     for key in &essential {
@@ -177,7 +182,7 @@ fn http_matches(route: &Route) -> Value {
         _ => json!({ "type": if *exact { "Exact" } else { "PathPrefix" }, "value": route.path }),
     };
     let with_method = |method: Option<&String>| {
-        let method = method.filter(|method| METHODS.contains(&method.as_str()));
+        let method = method.filter(|method| HTTP_METHODS.contains(&method.as_str()));
         json!({ "path": path, "method": method, "headers": pairs(headers), "queryParams": pairs(query) })
     };
     if methods.is_empty() {

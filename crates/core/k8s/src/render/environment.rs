@@ -19,12 +19,12 @@ type Variables = BTreeMap<String, String>;
 /// Returns `<NAME>_URL`, `<NAME>_HOST` and `<NAME>_PORT` for the first port of each service.
 #[must_use]
 pub fn service_environment(app: &App) -> BTreeMap<String, String> {
-    app.services.values().flat_map(|it| address_variables(RenderMode::Managed, it)).collect()
+    app.services.values().flat_map(|it| address_variables(RenderMode::Managed, app, it)).collect()
 }
 
-fn address_variables(mode: RenderMode, service: &Service) -> Variables {
+fn address_variables(mode: RenderMode, app: &App, service: &Service) -> Variables {
     let Some(port) = service.ports.first() else { return Variables::new() };
-    let endpoint = port_endpoint(mode, service, port);
+    let endpoint = port_endpoint(mode, app, service, port);
     let variable = |part| (variable_name(&format!("{}_{part}", service.name)), endpoint.part(part));
     [EndpointPart::Host, EndpointPart::Port, EndpointPart::Url].map(variable).into()
 }
@@ -120,7 +120,7 @@ impl ServiceRenderer<'_> {
         // These addresses are repeated in the template, so that a change to them replaces the Pods.
         for other in self.app.services.values().filter(|other| other.name != service.name) {
             if service.needs.iter().any(|need| need.service == other.name)
-                || other.ports.first().is_some_and(|port| uses_gateway(other, port))
+                || other.ports.first().is_some_and(|port| uses_gateway(self.app, other, port))
             {
                 variables.extend(self.addresses(other));
             }
@@ -134,7 +134,7 @@ impl ServiceRenderer<'_> {
     }
 
     fn addresses(&self, other: &Service) -> Variables {
-        address_variables(self.mode, other)
+        address_variables(self.mode, self.app, other)
     }
 
     fn add_telemetry(&self, variables: &mut Variables) {

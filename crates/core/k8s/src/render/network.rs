@@ -9,7 +9,7 @@ use super::{RenderMode, ServiceRenderer, labels, object, remove_unset};
 use crate::shape::{
     addressed_routes, find_port, is_label, public_service, short_hash, uses_gateway,
 };
-use crate::{Installation, ObjectKind, names};
+use crate::{Installation, MeshProvider, ObjectKind, names};
 
 /// Returns the Services of an app's `tcp` routes, and of the routes that its services refer to.
 #[must_use]
@@ -33,7 +33,7 @@ pub fn render_routes(app: &App, installation: &Installation) -> Vec<Value> {
 pub fn service_urls(app: &App) -> BTreeMap<String, BTreeMap<String, String>> {
     let urls = |service: &Service| {
         let ports = service.ports.iter().map(|port| {
-            let endpoint = port_endpoint(RenderMode::Managed, service, port);
+            let endpoint = port_endpoint(RenderMode::Managed, app, service, port);
             (port.name.clone(), endpoint.part(EndpointPart::Url))
         });
         (service.name.clone(), ports.collect())
@@ -41,8 +41,13 @@ pub fn service_urls(app: &App) -> BTreeMap<String, BTreeMap<String, String>> {
     app.services.values().map(urls).collect()
 }
 
-pub(super) fn port_endpoint(mode: RenderMode, service: &Service, port: &Port) -> Endpoint<'static> {
-    let (host, number) = if is_proxied(mode, service, port) {
+pub(super) fn port_endpoint(
+    mode: RenderMode,
+    app: &App,
+    service: &Service,
+    port: &Port,
+) -> Endpoint<'static> {
+    let (host, number) = if is_proxied(mode, app, service, port) {
         (names::gateway_service(&service.name, &port.name), names::INTERNAL_PORT)
     } else {
         (service.name.clone(), service.static_port(port))
@@ -50,8 +55,8 @@ pub(super) fn port_endpoint(mode: RenderMode, service: &Service, port: &Port) ->
     Endpoint { scheme: service.url_scheme(port), host, port: number, path: "" }
 }
 
-fn is_proxied(mode: RenderMode, service: &Service, port: &Port) -> bool {
-    mode == RenderMode::Managed && uses_gateway(service, port)
+fn is_proxied(mode: RenderMode, app: &App, service: &Service, port: &Port) -> bool {
+    mode == RenderMode::Managed && uses_gateway(app, service, port)
 }
 
 pub(super) struct Endpoint<'a> {
@@ -81,7 +86,7 @@ impl ServiceRenderer<'_> {
         let ports = service
             .ports
             .iter()
-            .map(|port| service_port(&port.name, service.static_port(port), port));
+            .map(|port| self.service_port(&port.name, service.static_port(port), port));
         let body = json!({ "spec": {
             "selector": self.labels(),
             "ports": ports.collect::<Value>(),
@@ -94,7 +99,9 @@ impl ServiceRenderer<'_> {
             .filter(|name| is_label(name));
         let mut objects: Vec<_> =
             own_names.map(|name| self.object(ObjectKind::Service, name, body.clone())).collect();
-        for port in service.ports.iter().filter(|port| is_proxied(self.mode, service, port)) {
+        for port in
+            service.ports.iter().filter(|port| is_proxied(self.mode, self.app, service, port))
+        {
             let name = names::gateway_service(&service.name, &port.name);
             objects.push(self.object(
                 ObjectKind::Service,
@@ -107,7 +114,7 @@ impl ServiceRenderer<'_> {
     }
 
     pub(super) fn service_endpoint(&self, service: &Service, port: &Port) -> Endpoint<'static> {
-        port_endpoint(self.mode, service, port)
+        port_endpoint(self.mode, self.app, service, port)
     }
 
     /// An export has no internal address for a route, so it uses the public one.
@@ -131,12 +138,25 @@ impl ServiceRenderer<'_> {
         Endpoint { scheme, host, port, path }
     }
 
+    /// The target is a name, because old and new Pods may have different numbers.
+    fn service_port(&self, name: &str, number: u16, port: &Port) -> Value {
+        // A sidecar would otherwise guess the protocol, and wait for a client that sends nothing.
+        let protocol = match (port.protocol, self.sidecar()) {
+            (Protocol::Grpc, _) => Some("kubernetes.io/h2c"),
+            (_, None) => None,
+            (Protocol::Http, Some(_)) => Some("http"),
+            (Protocol::Tcp, Some(MeshProvider::Linkerd)) => Some("linkerd.io/opaque"),
+            (Protocol::Tcp, Some(_)) => Some("tcp"),
+        };
+        json!({ "name": name, "port": number, "targetPort": container_port_name(port), "appProtocol": protocol })
+    }
+
     fn published_ports(&self) -> Option<Value> {
         let mut ports = BTreeMap::new();
         for port in &self.service.ports {
             for address in port.publish.iter().filter(|address| address.ip().is_unspecified()) {
                 let number = address.port();
-                ports.insert(number, service_port(&format!("port-{number}"), number, port));
+                ports.insert(number, self.service_port(&format!("port-{number}"), number, port));
             }
         }
         let mut body = json!({ "spec": { "selector": self.labels(), "ports": Vec::from_iter(ports.values()) } });
@@ -153,12 +173,6 @@ pub(super) fn container_port_name(port: &Port) -> String {
     } else {
         format!("port-{}", short_hash(&[&port.name]))
     }
-}
-
-/// The target is a name, because old and new Pods may have different numbers.
-fn service_port(name: &str, number: u16, port: &Port) -> Value {
-    let protocol = (port.protocol == Protocol::Grpc).then_some("kubernetes.io/h2c");
-    json!({ "name": name, "port": number, "targetPort": container_port_name(port), "appProtocol": protocol })
 }
 
 fn route_port(route: &Route) -> u16 {

@@ -37,6 +37,9 @@ impl ServiceRenderer<'_> {
             "imagePullSecrets": pull_secrets.map(|name| json!({ "name": name })).collect::<Value>(),
             "hostname": self.container.hostname.as_ref().filter(|name| is_label(name)),
             "hostAliases": self.host_aliases(),
+            "serviceAccountName": self.account(),
+            // Unless Synod manages this alias too, the API server restores a removed name from it.
+            "serviceAccount": self.account(),
             "automountServiceAccountToken": false,
             // Service links would set `<NAME>_PORT` to a URL.
             "enableServiceLinks": false,
@@ -46,9 +49,11 @@ impl ServiceRenderer<'_> {
         self.place(&mut spec);
         let annotations = (self.mode == RenderMode::Managed)
             .then(|| json!({ names::PORTS_ANNOTATION: json!(port_numbers(service)).to_string() }));
-        Ok(
-            json!({ "metadata": { "labels": self.labels(), "annotations": annotations }, "spec": spec }),
-        )
+        let mut metadata = json!({ "labels": self.labels(), "annotations": annotations });
+        if let Some((provider, mesh)) = self.sidecar().zip(self.app.mesh.as_ref()) {
+            provider.inject_service(&mut metadata, mesh.mode);
+        }
+        Ok(json!({ "metadata": metadata, "spec": spec }))
     }
 
     pub(super) fn image(&self) -> Result<String, RenderError> {

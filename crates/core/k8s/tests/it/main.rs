@@ -4,7 +4,9 @@
 
 mod check;
 mod export;
+mod mesh;
 mod render;
+mod schema;
 
 use std::path::Path;
 

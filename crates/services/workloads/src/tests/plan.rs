@@ -1,7 +1,9 @@
 use serde_json::{Value, json};
+use synod_k8s::{MeshProvider, ObjectKind};
+use synod_kube::{KubeError, WatchEvent};
 
 use super::{by_name, ready, template, waiting};
-use crate::cache::OwnedObjects;
+use crate::cache::{ObjectCache, OwnedObjects};
 use crate::desired::to_objects;
 use crate::object::{DesiredObject, ObservedObject};
 use crate::plan::{Action, Goal, Planner};
@@ -65,6 +67,29 @@ fn stuck_pod_is_deleted_unless_new_version_is_broken_too() {
     let (set, stuck) = ("StatefulSet/web/new", || waiting("p", "old", "ImagePullBackOff"));
     assert_eq!(plan(Goal::Run, set, set, &[stuck(), ready("q", "old")]), "-Pod/p");
     assert_eq!(plan(Goal::Run, set, set, &[stuck(), waiting("q", "new", "")]), "");
+}
+
+#[test]
+fn removed_policy_is_deleted_once_the_others_are_applied() {
+    let (old, new) = ("NetworkPolicy/a", "NetworkPolicy/b");
+    assert_eq!(plan(Goal::Run, new, old, &[]), "+NetworkPolicy/b");
+    assert_eq!(plan(Goal::Run, new, &format!("{old} {new}"), &[]), "-NetworkPolicy/a");
+    let (desired, mut owned) = (to_objects(objects(new)), OwnedObjects::default());
+    assert!(!Planner { desired: &desired, owned: &owned }.is_applied());
+    owned.objects.insert(desired[0].id.clone(), observe(&desired[0], &json!({})));
+    assert!(Planner { desired: &desired, owned: &owned }.is_applied());
+}
+
+#[test]
+fn missing_mesh_does_not_stop_the_loop() {
+    let mut cache = ObjectCache::new(Some(MeshProvider::NetworkPolicy));
+    for kind in crate::cache::KINDS {
+        cache.apply((kind, WatchEvent::Listed(Vec::new())));
+    }
+    assert!(!cache.is_complete());
+    let error = KubeError::Status { code: 403, message: String::new() };
+    cache.apply((ObjectKind::NetworkPolicy, WatchEvent::Failed(error)));
+    assert!(cache.is_complete());
 }
 
 #[test]
