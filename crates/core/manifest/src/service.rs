@@ -79,7 +79,6 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "args",
         "ignore",
         "lost_after",
-        "mesh",
         "overlap",
         "schedule",
         "singleton",

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::{
-    Artifact, ConfigSpec, Container, FileSource, Listener, Placement, Reload, Resilience,
+    Artifact, ConfigSpec, Container, FileSource, Listener, Mesh, Placement, Reload, Resilience,
     Resources, Route, SecretSource, Template,
 };
 
@@ -32,6 +32,8 @@ pub struct App {
     pub configs: BTreeMap<String, ConfigSpec>,
     /// The secrets by name.
     pub secrets: BTreeMap<String, SecretSource>,
+    /// `None` if the app is outside the mesh.
+    pub mesh: Option<Mesh>,
 }
 
 /// Limits on an app's stored events. The newest events that fit all limits are kept.

@@ -37,6 +37,8 @@ pub struct Container {
     pub shm_size: Option<u64>,
     /// Soft and hard limits by name, such as `nofile`. -1 means unlimited.
     pub ulimits: BTreeMap<String, (i64, i64)>,
+    /// Whether the app is in the mesh, so that the data plane decides each outgoing connection.
+    pub meshed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@ mod container;
 mod conventions;
 mod install;
 mod listener;
+mod mesh;
 pub mod opentelemetry;
 mod path;
 mod placement;
@@ -36,6 +37,7 @@ pub use container::{
 pub use conventions::{DATA_PATH, FILES_PATH, variable_name};
 pub use install::is_install_only;
 pub use listener::Listener;
+pub use mesh::{AllowRule, EgressRule, Mesh, MeshMode};
 pub use path::resolve_path;
 pub use placement::Placement;
 pub use policy::{
@@ -46,6 +48,6 @@ pub use probe::ProbeRole;
 pub use relocation::{NODE_DIR, PROJECT_DIR, path_on_node};
 pub use route::{
     AggregatePart, DirectResponse, ROUTE_TIMEOUT, Redirect, Rewrite, Route, RouteAction,
-    RouteConditions, RouteTarget, RouteTls, StickyKey,
+    RouteConditions, RouteTarget, RouteTls, ServicePort, StickyKey,
 };
 pub use template::{EndpointPart, Template, TemplateSegment};

@@ -26,6 +26,16 @@ pub struct Route {
     pub sticky: Option<StickyKey>,
     pub tls: Option<RouteTls>,
     pub policies: Policies,
+    /// The manifest's `for`. The route then applies to calls at this port's stable address, and not
+    /// to the gateway's listeners. Its `host` is empty.
+    pub attached_to: Option<ServicePort>,
+}
+
+/// A named port of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServicePort {
+    pub service: String,
+    pub port: String,
 }
 
 impl Default for Route {
@@ -42,6 +52,7 @@ impl Default for Route {
             sticky: None,
             tls: None,
             policies: Policies::default(),
+            attached_to: None,
         }
     }
 }

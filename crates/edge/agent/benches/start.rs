@@ -127,6 +127,7 @@ async fn declare_app(store: &MemoryStore) {
             retention: synod_spec::Retention::default(),
             configs: BTreeMap::new(),
             secrets: BTreeMap::new(),
+            mesh: None,
         },
         builds: BTreeMap::new(),
         sources: BTreeMap::new(),

@@ -12,6 +12,7 @@ mod config;
 mod container;
 mod events;
 mod instance;
+mod mesh;
 mod route;
 mod saga;
 mod service;
@@ -34,8 +35,9 @@ pub use app::required_format;
 /// schedules, sagas and the update order. Format 3 added `stdin`, format 4 configurations and
 /// secrets, and format 5 resilience and the conditions, actions and policies of routes. Format 6
 /// added containers, artifacts, limits, published ports, `restart.when` and `merge_otel_env`.
-/// Format 7 added placement, and format 8 external services and `consul`.
-pub const NEWEST_FORMAT: u32 = 8;
+/// Format 7 added placement, format 8 external services and `consul`, and format 9 the mesh and a
+/// route's `for`.
+pub const NEWEST_FORMAT: u32 = 9;
 
 /// A type that is serialized through a separate representation.
 pub trait HasRepr: Sized {

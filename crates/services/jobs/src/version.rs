@@ -179,7 +179,8 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
     let container_fields = match (container, &new.container) {
         (Some(old), Some(new)) => compare_containers(old, new),
         (Some(only), None) | (None, Some(only)) => {
-            vec![(if only.image.is_some() { "image" } else { "isolate" }, true)]
+            let sandbox_key = if only.meshed { "mesh" } else { "isolate" };
+            vec![(if only.image.is_some() { "image" } else { sandbox_key }, true)]
         }
         (None, None) => Vec::new(),
     };
@@ -205,6 +206,7 @@ fn compare_containers(old: &Container, new: &Container) -> Vec<(&'static str, bo
         without_discovery_env,
         shm_size,
         ulimits,
+        meshed,
     } = old;
     vec![
         ("image", *image != new.image),
@@ -221,6 +223,7 @@ fn compare_containers(old: &Container, new: &Container) -> Vec<(&'static str, bo
         ("init", *without_init != new.without_init),
         ("discovery_env", *without_discovery_env != new.without_discovery_env),
         ("shm_size", *shm_size != new.shm_size),
+        ("mesh", *meshed != new.meshed),
         ("ulimits", *ulimits != new.ulimits),
     ]
 }

@@ -89,5 +89,5 @@ fn planned_keys_are_rejected() {
             keys += 1;
         }
     }
-    assert_eq!(keys, 16);
+    assert_eq!(keys, 15);
 }

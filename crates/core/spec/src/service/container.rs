@@ -30,6 +30,12 @@ impl Service {
         self.network() == NetworkMode::Private
     }
 
+    /// Returns whether the instances have an identity in the mesh.
+    #[must_use]
+    pub fn is_meshed(&self) -> bool {
+        self.container.as_ref().is_some_and(|container| container.meshed)
+    }
+
     /// Returns the fixed port numbers that an instance binds on the host.
     pub fn fixed_host_ports(&self) -> impl Iterator<Item = u16> + '_ {
         let is_on_host = self.network() == NetworkMode::Host;

@@ -157,6 +157,7 @@ impl AgentHarness {
             retention: synod_spec::Retention::default(),
             configs: BTreeMap::new(),
             secrets: BTreeMap::new(),
+            mesh: None,
         };
         let record = AppRecord {
             app,

@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use synod_controller::RecordDecodeError;
 use synod_spec::{
-    App, ConfigSpec, Retention, Route, SagaSpec, Schedule, SecretSource, Service, Subscription,
+    App, ConfigSpec, Mesh, Retention, Route, SagaSpec, Schedule, SecretSource, Service,
+    Subscription,
 };
 
 use super::{FIRST_FORMAT, HasRepr, StoredValue, fields, service, words};
@@ -29,7 +30,10 @@ impl StoredValue for AppRecord {
 pub fn required_format(app: &App) -> u32 {
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
-    let minimum = if !app.routes.values().all(Route::is_plain) {
+    let has_attached_route = app.routes.values().any(|route| route.attached_to.is_some());
+    let minimum = if app.mesh.is_some() || has_attached_route {
+        9
+    } else if !app.routes.values().all(Route::is_plain) {
         5
     } else if app.has_configs_or_secrets() {
         4
@@ -112,6 +116,8 @@ fields!(App {
     configs: BTreeMap<String, ConfigSpec>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     secrets: BTreeMap<String, SecretSource>,
+} optional {
+    mesh: Option<Mesh>,
 });
 
 fields!(Retention { age: Option<Duration>, bytes: Option<u64>, count: Option<u32> });

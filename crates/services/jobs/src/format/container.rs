@@ -27,6 +27,7 @@ fields!(Container {
     without_discovery_env: bool,
     shm_size: Option<u64>,
     ulimits: BTreeMap<String, (i64, i64)>,
+    meshed: bool,
 });
 
 words!(NetworkMode {

@@ -7,7 +7,7 @@ use synod_spec::{
     AggregatePart, ApiKeyAuth, Auth, AuthEndpoint, Balance, Breaker, Cors, DirectResponse,
     ForwardAuth, HeaderChanges, JwtAuth, JwtKeys, Listener, Policies, RateKey, RateLimit, Redirect,
     Resilience, Retry, Rewrite, Route, RouteAction, RouteConditions, RouteTarget, RouteTls,
-    StickyKey,
+    ServicePort, StickyKey,
 };
 
 use super::{fields, variants, words};
@@ -25,7 +25,10 @@ fields!(Route {
     sticky: Option<StickyKey>,
     tls: Option<RouteTls>,
     policies: Policies,
+    attached_to: Option<ServicePort>,
 });
+
+fields!(ServicePort { service: String, port: String });
 
 fields!(RouteTarget { service: String, port: String, weight: u32 });
 

@@ -69,6 +69,9 @@ fields!(Placement {} optional {
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn required_format(service: &Service) -> u32 {
+    if service.is_meshed() {
+        return 9;
+    }
     if service.external.is_some() || service.consul.is_some() {
         return 8;
     }

@@ -191,6 +191,7 @@ pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Ap
         retention: synod_spec::Retention::default(),
         configs: BTreeMap::new(),
         secrets: BTreeMap::new(),
+        mesh: None,
     };
     ApplyParams {
         app,
