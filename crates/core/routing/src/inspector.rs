@@ -91,6 +91,20 @@ impl Http1Inspector {
         }
     }
 
+    /// Like [`inspect`](Self::inspect), but releases only one head or a part of one body. Returns
+    /// `None` while an upgrade awaits its response.
+    ///
+    /// # Errors
+    /// Fails if the head or the body is invalid. The caller must then close the connection.
+    pub fn inspect_next(&mut self, bytes: &[u8]) -> Result<Option<usize>, BadRequestError> {
+        Ok(match self.step(bytes)? {
+            None if self.state == InspectorState::AwaitingUpgrade => None,
+            None if self.is_between_requests() => Some(0),
+            None => Some(bytes.len()),
+            released => released,
+        })
+    }
+
     /// Records that the pending upgrade got a 101 response. All further bytes are released
     /// unchecked.
     pub fn accept_upgrade(&mut self) {

@@ -17,6 +17,8 @@ pub enum RejectionKind {
     Concurrency,
     Cors,
     Forbidden,
+    /// No rule of the mesh allows the call.
+    Mesh,
     Rate,
     Unauthenticated,
     /// A policy cannot be compiled or evaluated.
@@ -38,6 +40,7 @@ impl RejectionKind {
             Self::Concurrency => "concurrency",
             Self::Cors => "cors",
             Self::Forbidden | Self::Unauthenticated => "auth",
+            Self::Mesh => "mesh",
             Self::Rate => "rate",
             Self::Unavailable => "unavailable",
         }
@@ -46,7 +49,7 @@ impl RejectionKind {
     pub(crate) fn status(self) -> u16 {
         match self {
             Self::Unauthenticated => 401,
-            Self::Address | Self::Cors | Self::Forbidden => 403,
+            Self::Address | Self::Cors | Self::Forbidden | Self::Mesh => 403,
             Self::BodySize => 413,
             Self::Concurrency | Self::Rate => 429,
             Self::Unavailable => 503,
@@ -60,6 +63,7 @@ impl RejectionKind {
             Self::Concurrency => "concurrency_limited",
             Self::Cors => "cors_denied",
             Self::Forbidden => "forbidden",
+            Self::Mesh => "mesh_denied",
             Self::Rate => "rate_limited",
             Self::Unauthenticated => "unauthenticated",
             Self::Unavailable => "policy_unavailable",
@@ -68,7 +72,9 @@ impl RejectionKind {
 
     pub(crate) fn title(self) -> &'static str {
         match self {
-            Self::Address | Self::Cors | Self::Forbidden => "the request is not allowed",
+            Self::Address | Self::Cors | Self::Forbidden | Self::Mesh => {
+                "the request is not allowed"
+            }
             Self::BodySize => "the request body is too large",
             Self::Concurrency | Self::Rate => "too many requests",
             Self::Unauthenticated => "authentication is required",
