@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use crate::address::{HOST_ADDRESS, RESOLVER, is_virtual};
-use crate::{InstanceEntry, NetworkSpec, NetworkTable, ServiceEntry};
+use crate::{InstanceEntry, MeshDestination, NetworkSpec, NetworkTable, ServiceEntry};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
@@ -48,6 +48,31 @@ pub(crate) fn target(table: &NetworkTable, caller: &NetworkSpec, to: SocketAddrV
         _ if ip.is_link_local() || matches!(ip.octets()[0], 0 | 224..) => Target::Closed,
         _ => Target::Host(to),
     }
+}
+
+/// Returns where the data plane connects a meshed instance, or `None` if the shim handles `target`.
+/// An address in the container's loopback range applies only if nothing listens there.
+pub(crate) fn mesh_destination(
+    table: &NetworkTable,
+    target: &Target,
+    to: SocketAddrV4,
+) -> Option<MeshDestination> {
+    let port = to.port();
+    Some(match target {
+        Target::Containers(candidates) if !candidates.is_empty() => {
+            MeshDestination::Instances { candidates: candidates.clone(), port }
+        }
+        Target::Forwarded | Target::Local
+            if *to.ip() == Ipv4Addr::LOCALHOST && table.api_port != Some(port) =>
+        {
+            MeshDestination::Loopback { port }
+        }
+        Target::Host(address) if address.ip().is_loopback() => {
+            MeshDestination::Loopback { port: address.port() }
+        }
+        Target::Host(address) => MeshDestination::Outside { address: *address, names: Vec::new() },
+        _ => return None,
+    })
 }
 
 fn service_target(service: &ServiceEntry, port: u16) -> Target {
@@ -99,6 +124,10 @@ pub(crate) fn resolve(table: &NetworkTable, caller: &NetworkSpec, name: &str) ->
         Some(address) => Resolution::Address(address),
         // Servers such as MySQL look up each client, and must not wait for the host's resolvers.
         None if name.ends_with(".212.10.in-addr.arpa") => Resolution::NotFound,
+        // The gateway's names lead to the services of other apps.
+        None if caller.mesh.is_some() && name.ends_with(".localhost") => {
+            Resolution::Address(Ipv4Addr::LOCALHOST)
+        }
         None => match table.discovery.and_then(|discovery| discovery.dns) {
             Some(server) if name.ends_with(".consul") || name.ends_with(".synod") => {
                 Resolution::Catalog(server)
@@ -154,6 +183,7 @@ mod tests {
             address: instance(1),
             hostname: "host-1".into(),
             hosts: [].into(),
+            mesh: None,
         };
         (NetworkTable { services, loopback_ports: [20_000].into(), ..Default::default() }, caller)
     }
@@ -185,6 +215,34 @@ mod tests {
         }
         caller.hosts.insert("machine".into(), "host".into());
         assert_eq!(target(&table, &caller, SocketAddrV4::new(HOST_ADDRESS, 22)), host_port(22));
+    }
+
+    #[test]
+    fn data_plane_gets_every_connection_that_leaves_a_meshed_instance() {
+        let (mut table, caller) = fixture();
+        table.loopback_ports.insert(9);
+        table.api_port = Some(9);
+        let loopback = |port| Some(MeshDestination::Loopback { port });
+        let candidates = vec![instance(2), instance(4)];
+        let address = "192.0.2.1:443".parse().unwrap();
+        for (to, expected) in [
+            ("10.212.0.3:5432", Some(MeshDestination::Instances { candidates, port: 5432 })),
+            ("10.212.0.3:80", loopback(20_000)),
+            ("127.0.0.1:20000", loopback(20_000)),
+            ("127.0.0.1:22", loopback(22)),
+            ("192.0.2.1:443", Some(MeshDestination::Outside { address, names: Vec::new() })),
+            ("127.0.0.1:9", None),
+            ("127.0.0.2:22", None),
+            ("127.0.0.11:53", None),
+            ("169.254.1.1:80", None),
+        ] {
+            let to = to.parse().unwrap();
+            assert_eq!(
+                mesh_destination(&table, &target(&table, &caller, to), to),
+                expected,
+                "{to}"
+            );
+        }
     }
 
     #[test]

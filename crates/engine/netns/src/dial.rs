@@ -98,7 +98,7 @@ pub(crate) async fn connect_discovery(target: SocketAddrV4) -> io::Result<TcpStr
     connect_from(TcpSocket::new_v4()?, crate::address::DISCOVERY_SOURCE, target).await
 }
 
-fn receive(shim: impl std::os::fd::AsFd) -> io::Result<Option<OwnedFd>> {
+pub(crate) fn receive(shim: impl std::os::fd::AsFd) -> io::Result<Option<OwnedFd>> {
     let mut descriptors = Vec::new();
     if descriptor::receive(shim, &mut [0], &mut descriptors)? > 0 && descriptors.is_empty() {
         // The kernel discards a descriptor that exceeds the receiver's limit.

@@ -2,7 +2,9 @@
 
 mod host;
 mod message;
+mod names;
 
+use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -15,6 +17,7 @@ use tokio::time::timeout;
 
 pub use self::host::resolv_conf;
 use self::message::{DnsQuery, NAME_ERROR, NO_ERROR, SERVER_FAILURE};
+pub(crate) use self::names::ResolvedNames;
 use crate::address::DISCOVERY_SOURCE;
 use crate::decision::Resolution;
 use crate::dial::connect_discovery;
@@ -26,7 +29,11 @@ const FORWARD_TIMEOUT: Duration = Duration::from_millis(4500);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const DATAGRAM_SIZE_MAX: usize = 4096;
 
-pub(crate) async fn serve_udp(socket: UdpSocket, resolve: impl Fn(&str) -> Resolution) {
+pub(crate) async fn serve_udp(
+    socket: UdpSocket,
+    names: Rc<RefCell<ResolvedNames>>,
+    resolve: impl Fn(&str) -> Resolution,
+) {
     let (socket, mut buffer) = (Rc::new(socket), vec![0; DATAGRAM_SIZE_MAX]);
     loop {
         let Ok((size, client)) = socket.recv_from(&mut buffer).await else { continue };
@@ -40,11 +47,11 @@ pub(crate) async fn serve_udp(socket: UdpSocket, resolve: impl Fn(&str) -> Resol
             let _ = socket.send_to(&response, client).await;
             continue;
         }
-        let (socket, message) = (socket.clone(), buffer[..size].to_vec());
+        let (socket, names, message) = (socket.clone(), names.clone(), buffer[..size].to_vec());
         spawn_local(async move {
             let query = DnsQuery::parse(&message)?;
             let ask = async |server| ask_udp(server, resolution, &message).await;
-            let response = forward(&query, resolution, ask).await;
+            let response = forward(&query, resolution, &names, ask).await;
             socket.send_to(&response, client).await.ok()
         });
     }
@@ -52,6 +59,7 @@ pub(crate) async fn serve_udp(socket: UdpSocket, resolve: impl Fn(&str) -> Resol
 
 pub(crate) async fn serve_tcp(
     mut client: TcpStream,
+    names: &RefCell<ResolvedNames>,
     resolve: impl Fn(&str) -> Resolution,
 ) -> io::Result<()> {
     loop {
@@ -61,7 +69,7 @@ pub(crate) async fn serve_tcp(
         let ask = async |server| ask_tcp(server, resolution, &message).await;
         let response = match answer(&query, resolution) {
             Some(response) => response,
-            None => forward(&query, resolution, ask).await,
+            None => forward(&query, resolution, names, ask).await,
         };
         write_frame(&mut client, &response).await?;
     }
@@ -78,6 +86,7 @@ fn answer(query: &DnsQuery<'_>, resolution: Resolution) -> Option<Vec<u8>> {
 async fn forward(
     query: &DnsQuery<'_>,
     resolution: Resolution,
+    names: &RefCell<ResolvedNames>,
     ask: impl AsyncFn(SocketAddr) -> io::Result<Vec<u8>>,
 ) -> Vec<u8> {
     let servers = match resolution {
@@ -89,6 +98,9 @@ async fn forward(
             timeout(FORWARD_TIMEOUT / servers.len() as u32, ask(*server)).await
             && query.is_answered_by(&response)
         {
+            for address in query.addresses_in(&response) {
+                names.borrow_mut().insert(&query.name, address);
+            }
             return response;
         }
     }

@@ -8,6 +8,7 @@ mod address;
 mod decision;
 mod dial;
 mod dns;
+mod mesh;
 mod namespace;
 mod netlink;
 mod network;
@@ -21,8 +22,11 @@ mod uplink;
 pub use address::{HOST_ADDRESS, INSTANCE_ADDRESSES, SERVICE_ADDRESSES, is_virtual, remove_socket};
 pub use dial::{BROKER_VERB, connect, connect_as, set_data_dir, socket_for_broker};
 pub use dns::resolv_conf;
+pub use mesh::{
+    MeshDestination, MeshRequest, MeshResponse, ShimConnection, bind_mesh_socket, load_mesh_key,
+};
 pub use namespace::{check_support, find_iptables};
 pub use network::Network;
-pub use spec::NetworkSpec;
+pub use spec::{MeshMember, NetworkSpec};
 pub use table::{DiscoveryAddresses, InstanceEntry, NetworkTable, ServiceEntry};
 pub use uplink::{Uplink, UplinkRequest};

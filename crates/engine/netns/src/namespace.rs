@@ -31,7 +31,10 @@ pub(crate) struct RelaySockets {
 }
 
 /// Moves this thread into a new namespace. Returns its path, which is valid while the thread runs.
-pub(crate) fn enter(address: Ipv4Addr) -> io::Result<(PathBuf, RelaySockets)> {
+pub(crate) fn enter(
+    address: Ipv4Addr,
+    listens_on_loopback: bool,
+) -> io::Result<(PathBuf, RelaySockets)> {
     synod_sys::namespace::unshare_network().map_err(explain(
         "create a network namespace",
         "allow them (sysctl user.max_net_namespaces)",
@@ -39,7 +42,7 @@ pub(crate) fn enter(address: Ipv4Addr) -> io::Result<(PathBuf, RelaySockets)> {
     add_address_and_route(address)?;
     let queue = SynQueue::bind()
         .map_err(explain("open a packet queue", "run `modprobe nfnetlink_queue` as root"))?;
-    load_rules(&find_iptables()?, &rules(address)).map_err(explain(
+    load_rules(&find_iptables()?, &rules(address, listens_on_loopback)).map_err(explain(
         "load the container's packet rules",
         "run `modprobe -a xt_NFQUEUE xt_mark xt_nat ipt_REJECT` as root",
     ))?;
@@ -56,7 +59,8 @@ pub(crate) fn enter(address: Ipv4Addr) -> io::Result<(PathBuf, RelaySockets)> {
 
 /// Creates a namespace and discards it. The caller must be root of its user namespace.
 pub fn check_support() -> io::Result<()> {
-    let check = thread::Builder::new().spawn(|| enter(*INSTANCE_ADDRESSES.start()).map(drop))?;
+    let check =
+        thread::Builder::new().spawn(|| enter(*INSTANCE_ADDRESSES.start(), false).map(drop))?;
     check.join().map_err(|_| io::ErrorKind::Other)?
 }
 
@@ -74,7 +78,9 @@ pub fn find_iptables() -> io::Result<PathBuf> {
 
 fn explain(action: &str, remedy: &str) -> impl Fn(io::Error) -> io::Error {
     move |error| {
-        io::Error::other(format!("cannot {action}: {error}; {remedy}, or set network = \"host\""))
+        io::Error::other(format!(
+            "cannot {action}: {error}; {remedy}, or set network = \"host\" without mesh"
+        ))
     }
 }
 
@@ -106,9 +112,11 @@ fn add_address_and_route(address: Ipv4Addr) -> io::Result<()> {
 
 /// Connections to `address`, which include all incoming ones, skip the queue. The rules only steer
 /// traffic: a container that removes them reaches nothing.
-fn rules(address: Ipv4Addr) -> String {
+fn rules(address: Ipv4Addr, listens_on_loopback: bool) -> String {
     let (refuse, redirect) = (Verdict::Refuse as u32, Verdict::Redirect as u32);
     let resolver = RESOLVER.ip();
+    let to_loopback = format!("-A OUTPUT -d {address} -p tcp -j DNAT --to-destination 127.0.0.1\n");
+    let incoming = if listens_on_loopback { &to_loopback } else { "" };
     format!(
         "*mangle
 -A OUTPUT ! -d {address} -p tcp --syn -j NFQUEUE --queue-num 0
@@ -116,7 +124,7 @@ COMMIT
 *nat
 -A OUTPUT -p tcp -m mark --mark {redirect} -j DNAT --to-destination {RELAY}
 -A OUTPUT -d {resolver} -p udp --dport 53 -j DNAT --to-destination {RELAY}
-COMMIT
+{incoming}COMMIT
 *filter
 -A OUTPUT -p tcp -m mark --mark {refuse} -j REJECT --reject-with tcp-reset
 -A OUTPUT -p tcp -j ACCEPT

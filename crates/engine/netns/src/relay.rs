@@ -2,7 +2,7 @@
 //!
 //! The kernel holds each SYN while the relay connects to the real target. On success the SYN is
 //! redirected to the relay's listener, and otherwise it is refused. A `connect` in the container
-//! therefore succeeds only if the target accepted it.
+//! therefore succeeds only if the target accepted it. In the mesh, the data plane connects instead.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +17,16 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use crate::decision::{self, Resolution, Target};
+use crate::mesh::DataPlaneConnection;
 use crate::namespace::RelaySockets;
 use crate::syn_queue::{Syn, SynQueue, Verdict};
 use crate::table::TableReader;
-use crate::{NetworkSpec, dial, dns, splice, uplink};
+use crate::{MeshDestination, MeshRequest, MeshResponse, NetworkSpec, dial, dns, splice, uplink};
 
 /// The most connections that wait for their target. The kernel's queue holds 1,024 packets.
 const CONNECTING_MAX: usize = 1000;
+/// Keeps a request to the data plane within its length limit.
+const CANDIDATES_MAX: usize = 64;
 const CONNECTIONS_MAX: usize = 16_384;
 /// Two sockets, and a pipe for each direction.
 const DESCRIPTORS_PER_CONNECTION: usize = 6;
@@ -44,10 +47,18 @@ pub(crate) struct Relay {
     redirected: RefCell<BTreeMap<(SocketAddrV4, u64), oneshot::Sender<Client>>>,
     /// Rotates each service's connections over its instances.
     turns: RefCell<BTreeMap<Ipv4Addr, usize>>,
+    names: Rc<RefCell<dns::ResolvedNames>>,
     serial: Cell<u64>,
     connections_left: Cell<usize>,
     /// Has one more reference for each client whose data is not yet all passed on.
     sending: Rc<()>,
+}
+
+/// The other side of a container's connection.
+enum Upstream {
+    DataPlane(DataPlaneConnection),
+    Resolver,
+    Stream(TcpStream),
 }
 
 struct Client {
@@ -67,12 +78,13 @@ impl Relay {
             connecting: RefCell::default(),
             redirected: RefCell::default(),
             turns: RefCell::default(),
+            names: Rc::default(),
             serial: Cell::new(0),
             connections_left: Cell::new(connections.clamp(16, CONNECTIONS_MAX)),
             sending: Rc::default(),
         });
         let (names, dns) = (relay.clone(), UdpSocket::from_std(sockets.dns)?);
-        spawn_local(dns::serve_udp(dns, move |name| names.resolve(name)));
+        spawn_local(dns::serve_udp(dns, relay.names.clone(), move |name| names.resolve(name)));
         spawn_local(relay.clone().accept(TcpListener::from_std(sockets.listener)?));
         spawn_local(relay.clone().read_queue());
         Ok(relay)
@@ -104,10 +116,17 @@ impl Relay {
 
     /// Returns `None` if a new task decides.
     fn on_syn(self: &Rc<Self>, syn: Syn) -> Option<Verdict> {
-        let target =
-            decision::target(self.table.borrow_mut().current(), &self.spec, syn.destination);
+        let (target, destination) = {
+            let mut table = self.table.borrow_mut();
+            let table = table.current();
+            let target = decision::target(table, &self.spec, syn.destination);
+            let mesh = self.spec.mesh.as_ref();
+            let destination =
+                mesh.and_then(|_| decision::mesh_destination(table, &target, syn.destination));
+            (target, destination)
+        };
         let (mut connecting, flow) = (self.connecting.borrow_mut(), (syn.source, syn.destination));
-        if target == Target::Local {
+        if target == Target::Local && destination.is_none() {
             return Some(Verdict::Pass);
         }
         if connecting.contains(&flow) {
@@ -121,14 +140,20 @@ impl Relay {
         self.connections_left.update(|left| left - 1);
         let relay = self.clone();
         spawn_local(async move {
-            relay.serve(syn, target).await;
+            relay.serve(syn, target, destination).await;
             relay.connections_left.update(|left| left + 1);
         });
         None
     }
 
-    async fn serve(&self, syn: Syn, target: Target) {
-        let result = timeout(CONNECT_TIMEOUT, self.connect(target, syn.destination)).await;
+    async fn serve(&self, syn: Syn, target: Target, destination: Option<MeshDestination>) {
+        let connected = async {
+            match self.connect_in_mesh(destination, syn.destination).await? {
+                Some(data_plane) => Ok(Upstream::DataPlane(data_plane)),
+                None => self.connect(target, syn.destination).await,
+            }
+        };
+        let result = timeout(CONNECT_TIMEOUT, connected).await;
         self.connecting.borrow_mut().remove(&(syn.source, syn.destination));
         let upstream = match result.unwrap_or(Err(Verdict::Refuse)) {
             Ok(upstream) => upstream,
@@ -136,17 +161,57 @@ impl Relay {
         };
         let Some(Client { stream, sending }) = self.redirect(syn).await else { return };
         match upstream {
-            Some(upstream) => splice::join(stream, upstream, sending).await,
-            None => drop(Box::pin(dns::serve_tcp(stream, |name| self.resolve(name))).await),
+            Upstream::DataPlane(data_plane) => data_plane.pass(&stream),
+            Upstream::Resolver => {
+                drop(
+                    Box::pin(dns::serve_tcp(stream, &self.names, |name| self.resolve(name))).await,
+                );
+            }
+            Upstream::Stream(upstream) => splice::join(stream, upstream, sending).await,
         }
     }
 
-    /// Returns `None` for the resolver, and a verdict if there is nothing to relay.
-    async fn connect(
+    /// Returns `None` if the connection does not concern the mesh.
+    async fn connect_in_mesh(
         &self,
-        target: Target,
+        destination: Option<MeshDestination>,
         to: SocketAddrV4,
-    ) -> Result<Option<TcpStream>, Verdict> {
+    ) -> Result<Option<DataPlaneConnection>, Verdict> {
+        let Some((mut destination, mesh)) = destination.zip(self.spec.mesh.as_ref()) else {
+            return Ok(None);
+        };
+        match &mut destination {
+            MeshDestination::Instances { candidates, .. } => {
+                self.rotate(candidates, to);
+                candidates.truncate(CANDIDATES_MAX);
+            }
+            MeshDestination::Loopback { .. } => {
+                if to.ip().is_loopback() && !self.is_unused(to).await {
+                    return Err(Verdict::Pass);
+                }
+            }
+            MeshDestination::Outside { names, .. } => {
+                *names = self.names.borrow_mut().lookup(*to.ip());
+                let hosts = self.spec.hosts.iter().filter(|(_, it)| it.parse() == Ok(*to.ip()));
+                names.extend(hosts.map(|(name, _)| name.to_ascii_lowercase()));
+            }
+        }
+        let request = MeshRequest {
+            app: self.spec.app.clone(),
+            service: mesh.service.clone(),
+            caller: self.spec.address,
+            is_process: mesh.listens_on_loopback,
+            destination,
+        };
+        match DataPlaneConnection::open(&self.spec.data_dir, &request).await {
+            Ok(data_plane) => Ok(Some(data_plane)),
+            Err(MeshResponse::Unmeshed) => Ok(None),
+            Err(_) => Err(Verdict::Refuse),
+        }
+    }
+
+    /// Returns a verdict if there is nothing to relay.
+    async fn connect(&self, target: Target, to: SocketAddrV4) -> Result<Upstream, Verdict> {
         let stream = match target {
             Target::Closed => None,
             Target::Consul(api) if !to.ip().is_loopback() || self.is_unused(to).await => {
@@ -156,16 +221,12 @@ impl Relay {
             Target::Forwarded if self.is_unused(to).await => TcpStream::connect(to).await.ok(),
             Target::Consul(_) | Target::Forwarded | Target::Local => return Err(Verdict::Pass),
             Target::Host(address) => TcpStream::connect(address).await.ok(),
-            Target::Resolver => return Ok(None),
+            Target::Resolver => return Ok(Upstream::Resolver),
         };
-        stream.map(Some).ok_or(Verdict::Refuse)
+        stream.map(Upstream::Stream).ok_or(Verdict::Refuse)
     }
 
-    async fn connect_any(
-        &self,
-        mut instances: Vec<Ipv4Addr>,
-        to: SocketAddrV4,
-    ) -> Option<TcpStream> {
+    fn rotate(&self, instances: &mut [Ipv4Addr], to: SocketAddrV4) {
         if let count @ 2.. = instances.len() {
             let mut turns = self.turns.borrow_mut();
             // Callers start at different instances, since many make only one connection.
@@ -173,6 +234,14 @@ impl Relay {
             *turn = (*turn + 1) % count;
             instances.rotate_left(*turn);
         }
+    }
+
+    async fn connect_any(
+        &self,
+        mut instances: Vec<Ipv4Addr>,
+        to: SocketAddrV4,
+    ) -> Option<TcpStream> {
+        self.rotate(&mut instances, to);
         let (remote, local): (Vec<_>, Vec<_>) = {
             let mut table = self.table.borrow_mut();
             let remote = &table.current().remote;

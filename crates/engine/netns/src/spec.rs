@@ -20,6 +20,16 @@ pub struct NetworkSpec {
     pub hostname: String,
     /// The manifest's `hosts`, whose values are IP addresses or `host`.
     pub hosts: BTreeMap<String, String>,
+    /// Set if the data plane decides the outgoing connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshMember>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshMember {
+    pub service: String,
+    /// Whether incoming connections go to `127.0.0.1`, where plain processes listen.
+    pub listens_on_loopback: bool,
 }
 
 impl NetworkSpec {

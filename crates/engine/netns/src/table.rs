@@ -23,6 +23,9 @@ pub struct NetworkTable {
     pub remote: BTreeSet<Ipv4Addr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discovery: Option<DiscoveryAddresses>,
+    /// The port of `$SYNOD_URL`, which is one of `loopback_ports`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_port: Option<u16>,
 }
 
 /// The addresses on the host at which the daemon serves Consul's API and DNS.

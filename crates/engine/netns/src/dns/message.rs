@@ -49,6 +49,25 @@ impl<'a> DnsQuery<'a> {
         response
     }
 
+    /// Returns the A records among the answers of `response`, which include those of aliases.
+    pub(super) fn addresses_in(&self, response: &[u8]) -> Vec<Ipv4Addr> {
+        let Some(&[high, low]) = response.get(6..8) else { return Vec::new() };
+        let mut rest = response.get(self.head.len()..).unwrap_or_default();
+        let records = (0..u16::from_be_bytes([high, low])).map_while(|_| {
+            // A name ends with an empty label or with a pointer.
+            while let size @ 1..64 = usize::from(*rest.first()?) {
+                rest = rest.get(1 + size..)?;
+            }
+            let after_name = rest.get(if rest[0] == 0 { 1 } else { 2 }..)?;
+            let (fields, after) = after_name.split_first_chunk::<10>()?;
+            let data;
+            (data, rest) =
+                after.split_at_checked(u16::from_be_bytes([fields[8], fields[9]]).into())?;
+            Some(<[u8; 4]>::try_from(data).ok().filter(|_| fields.starts_with(&TYPE_A_CLASS_IN)))
+        });
+        records.flatten().map(Ipv4Addr::from).collect()
+    }
+
     /// Returns whether `response` settles this query, so that no other server needs to be asked.
     pub(super) fn is_answered_by(&self, response: &[u8]) -> bool {
         response.starts_with(&self.head[..2])
@@ -74,6 +93,16 @@ mod tests {
         message[QUERY.len() - 3] = 28;
         let expected = b"id\x85\x80\0\x01\0\0\0\0\0\0\x010\x02Db\0\0\x1c\0\x01";
         assert_eq!(DnsQuery::parse(&message).unwrap().respond(NO_ERROR, address), expected);
+    }
+
+    #[test]
+    fn finds_addresses_behind_an_alias() {
+        let response = b"id\x81\x80\0\x01\0\x02\0\0\0\0\x010\x02Db\0\0\x01\0\x01\
+            \xc0\x0c\0\x05\0\x01\0\0\0\x01\0\x04\x01x\xc0\x0e\
+            \x01x\x02db\0\0\x01\0\x01\0\0\0\x01\0\x04\x01\x02\x03\x04";
+        let query = DnsQuery::parse(QUERY).unwrap();
+        assert_eq!(query.addresses_in(response), [Ipv4Addr::new(1, 2, 3, 4)]);
+        assert!((0..response.len()).all(|size| query.addresses_in(&response[..size]).is_empty()));
     }
 
     #[test]

@@ -104,7 +104,8 @@ impl AppNetwork {
         let own_addresses = addresses.iter().filter(|(key, _)| key.app() == app.name);
         let loopback_ports =
             own_addresses.map(|(_, address)| address.port).chain(api_port).collect();
-        Some(NetworkTable { services: services.collect(), loopback_ports, ..Default::default() })
+        let services = services.collect();
+        Some(NetworkTable { services, loopback_ports, api_port, ..Default::default() })
     }
 }
 
