@@ -143,7 +143,10 @@ impl Admission<'_> {
         if let Some(result) = auth.try_authenticate(&request) {
             return result;
         }
-        let caller = ProxyServiceCaller { proxy: Arc::downgrade(&self.downstream.proxy), route: self.route.name.clone() };
+        let caller = ProxyServiceCaller {
+            proxy: Arc::downgrade(&self.downstream.proxy),
+            route: self.route.name.clone(),
+        };
         auth.authenticate(&request, Arc::new(caller)).await
     }
 

@@ -153,6 +153,7 @@ impl Aggregation<'_> {
             body_max: PART_BYTES_MAX,
             parent: Some(&self.info.trace),
             route: Some(&self.route.spec),
+            caller: &self.route.name,
         };
         request.send_within(self.proxy, remaining).await
     }

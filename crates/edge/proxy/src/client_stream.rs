@@ -24,6 +24,10 @@ pub(crate) enum ClientTransport {
 }
 
 impl ClientStream {
+    pub(crate) fn plain(socket: TcpStream) -> Self {
+        Self { transport: ClientTransport::Plain(socket), client: None }
+    }
+
     fn record(&self, size: usize) {
         if let Some(client) = &self.client {
             client.record_bytes(size);

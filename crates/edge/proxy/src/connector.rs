@@ -5,16 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use synod_routing::EndpointAddress;
+use synod_mesh::MeshIdentity;
+use synod_routing::{EndpointAddress, TunnelTarget};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::node_tunnel::{PeerState, TunnelPeer, UpstreamStream};
 use crate::pod_connector::PodConnector;
-use crate::{ProxyOptions, descriptors};
+use crate::{NodeTunnels, ProxyOptions, descriptors};
 
 pub(crate) struct EndpointConnector {
     pub(crate) address: EndpointAddress,
     peer: Option<Arc<TunnelPeer>>,
+    tunnels: Option<Arc<NodeTunnels>>,
     pod: PodConnector,
     timeout: Duration,
 }
@@ -25,7 +27,8 @@ impl EndpointConnector {
             (EndpointAddress::Tunnel(to), Some(tunnels)) => tunnels.peer(&to.node_id),
             _ => None,
         };
-        Self { address, peer, pod: PodConnector::default(), timeout: options.connect_timeout }
+        let (tunnels, timeout) = (options.tunnels.clone(), options.connect_timeout);
+        Self { address, peer, tunnels, pod: PodConnector::default(), timeout }
     }
 
     /// Returns the state of the endpoint's node or Pod, or `None` if it is on this machine.
@@ -44,7 +47,22 @@ impl EndpointConnector {
         }
     }
 
-    pub(crate) async fn connect(&self) -> io::Result<UpstreamStream> {
+    pub(crate) fn is_tunnel(&self) -> bool {
+        matches!(self.address, EndpointAddress::Tunnel(_))
+    }
+
+    /// A tunnel presents the certificate of `caller`, or else the node's.
+    pub(crate) async fn connect(
+        &self,
+        caller: Option<&MeshIdentity>,
+    ) -> io::Result<UpstreamStream> {
+        if let (Some(caller), Some(tunnels), Some(peer)) = (caller, &self.tunnels, &self.peer)
+            && let EndpointAddress::Tunnel(to) = &self.address
+            && let TunnelTarget::Instance { service, .. } = &to.target
+            && let Some(service) = MeshIdentity::parse(service)
+        {
+            return Box::pin(tunnels.connect_as(caller, &service, peer, &to.target)).await;
+        }
         match (&self.address, &self.peer) {
             (EndpointAddress::Direct(address), _) => {
                 connect_direct(*address, self.timeout).await.map(UpstreamStream::Direct)

@@ -6,6 +6,7 @@ use synod_routing::{ErrorCause, HttpRoute, RejectionKind, RouteError, RouteReque
 
 use crate::admission::{Admission, AdmissionOutcome, unavailable};
 use crate::downstream::{Downstream, GATEWAY};
+use crate::mesh::{MeshPass, PROOF};
 use crate::policy_chain::preflight_method;
 use crate::request_state::RequestState;
 use crate::reserved_headers::ReservedHeaders;
@@ -52,13 +53,16 @@ pub(crate) async fn dispatch(
     let identity = runtime
         .identity_headers
         .as_ref()
-        .filter(|_| !route.name.is_empty() || &*downstream.listener == GATEWAY);
-    if identity.is_some() || downstream.is_public {
-        let reserved =
-            ReservedHeaders { identity: identity.cloned(), is_public: downstream.is_public };
+        .filter(|_| !route.is_service_route() || &*downstream.listener == GATEWAY);
+    state.mesh = enter_mesh(downstream, parts, route)?;
+    let is_meshed = state.mesh.as_ref().is_some_and(|pass| pass.has_identity());
+    if identity.is_some() || downstream.is_public || is_meshed {
+        let (identity, is_public) = (identity.cloned(), downstream.is_public);
+        let reserved = ReservedHeaders { identity, is_public, is_meshed };
         reserved.strip(&mut parts.headers);
         state.progress.reserve_trailers(reserved);
     }
+    state.mesh.iter().for_each(|pass| pass.set_header(&mut parts.headers));
     add_forwarding_headers(&mut parts.headers, &downstream.peer_header, downstream.scheme(), host);
     let sticky_key = match &runtime.chain {
         None => None,
@@ -77,7 +81,32 @@ pub(crate) async fn dispatch(
             }
         }
     };
-    RouteMatch::new(&snapshot, route, sticky_key, &downstream.proxy).map(Destination::Cluster)
+    let matched = RouteMatch::new(&snapshot, route, sticky_key, &downstream.proxy)?;
+    if let Some(pass) = &mut state.mesh {
+        pass.admit(matched.upstream(), Some((&parts.method, parts.uri.path())))?;
+    }
+    Ok(Destination::Cluster(matched))
+}
+
+/// Identifies the caller, and checks that it may use the route.
+fn enter_mesh(
+    downstream: &Downstream,
+    parts: &mut Parts,
+    route: &HttpRoute,
+) -> Result<Option<Box<MeshPass>>, ErrorCause> {
+    let proxy = &downstream.proxy;
+    let proof = parts.headers.remove(PROOF);
+    let proof = proof
+        .filter(|_| !downstream.is_public && proxy.mesh.table.load().apps.contains_key(&route.app));
+    let proven = proof.and_then(|proof| proxy.options.caller_key.verify(&proof));
+    let caller = downstream.caller.as_ref().or(proven.as_ref());
+    let name = (!route.is_service_route()).then_some(&*route.name);
+    let pass = MeshPass::enter(&proxy.mesh, caller, &route.app, name)?;
+    // A denied caller must not use up the limits of an attached route, or get its response.
+    if let Some((pass, port)) = pass.as_ref().zip(route.spec.attached_to.as_ref()) {
+        pass.check_attached(&route.app, port, &parts.method, parts.uri.path())?;
+    }
+    Ok(pass)
 }
 
 /// A preflight goes to the route of the request that it announces, if that route handles CORS.

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
+use synod_mesh::MeshIdentity;
 use synod_routing::ListenerConfig;
 use synod_task::Tasks;
 
@@ -23,6 +24,8 @@ pub(crate) struct Downstream {
     pub(crate) listener: Arc<str>,
     pub(crate) counters: Arc<ListenerCounters>,
     pub(crate) peer: IpAddr,
+    /// Set if the client is a meshed instance.
+    pub(crate) caller: Option<MeshIdentity>,
     /// The client's address, formatted for `X-Forwarded-For`.
     pub(crate) peer_header: HeaderValue,
     /// Whether the peer is a trusted proxy.
@@ -53,6 +56,8 @@ pub(crate) struct ListenerContext {
     pub(crate) listener: Arc<str>,
     pub(crate) counters: Arc<ListenerCounters>,
     pub(crate) public: Option<PublicListener>,
+    /// Set for a connection that the shim of a meshed instance has passed on.
+    pub(crate) caller: Option<MeshIdentity>,
     /// Cancelled to close the connections.
     pub(crate) tasks: Tasks,
     /// Cancelled to stop accepting. HTTP connections then close after their next response, while

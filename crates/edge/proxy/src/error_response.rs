@@ -59,6 +59,21 @@ pub(crate) fn error_response(
     response
 }
 
+/// Returns the bytes of an HTTP/1.1 response, for a connection that hyper does not serve.
+pub(crate) fn closing_response(cause: &ErrorCause) -> Vec<u8> {
+    let options = ErrorResponseOptions { close_connection: true, ..Default::default() };
+    let (parts, ResponseContent::Local(Some(body))) = error_response(cause, options).into_parts()
+    else {
+        unreachable!("a problem has a body")
+    };
+    let mut bytes =
+        format!("HTTP/1.1 {}\r\ncontent-length: {}\r\n", parts.status, body.len()).into_bytes();
+    for (name, value) in &parts.headers {
+        bytes.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+    }
+    [&bytes[..], b"\r\n", &body].concat()
+}
+
 /// Builds a gRPC Trailers-Only response, which carries the status in its headers.
 fn grpc_response(
     cause: &ErrorCause,

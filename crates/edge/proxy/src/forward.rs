@@ -1,8 +1,10 @@
 //! Forwards one request: sanitize → route → policies → pick → send → respond.
 
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use http::header::{self, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -18,6 +20,7 @@ use crate::dispatch::{Destination, dispatch};
 use crate::downstream::Downstream;
 use crate::error_response::error_response;
 use crate::link::UpgradeStatus;
+use crate::mesh::{REVOKED_MESSAGE, Revocation};
 use crate::outbound::{OutboundRequest, is_unsized};
 use crate::request_state::RequestState;
 use crate::resilience::GRPC_TIMEOUT;
@@ -125,6 +128,7 @@ impl RecordingGuard<'_> {
         let elapsed = self.info.started_at.elapsed();
         let counters = self.counters();
         counters.record(status, elapsed);
+        self.state.record_mesh_call(self.route.as_ref());
         let (instance, attempts) = (self.instance(), self.state.attempts);
         proxy.spans.record(
             self.info,
@@ -204,6 +208,7 @@ async fn handle(
     let progress = state.progress.clone();
     let timeout = route.timeout.filter(|_| !is_stream);
     let accepts_trailers = parts.headers.contains_key(header::TE);
+    let mut revocation = state.mesh.as_ref().map(|pass| pass.revocation());
     let mut outbound = OutboundRequest::new(parts, host, state, downstream, upgrade.is_some());
     let call_deadline = outbound.start_call(route, info.started_at, timeout);
     let timeout = call_deadline.map(RouteTimeout::Total).or(timeout);
@@ -211,7 +216,12 @@ async fn handle(
         timeout.and_then(|timeout| RequestDeadline::new(timeout, info.started_at, &progress));
 
     let result = {
-        let exchange = pin!(outbound.exchange(route, downstream));
+        let mut exchange = pin!(outbound.exchange(route, downstream));
+        let exchange = pin!(poll_fn(|cx| match exchange.as_mut().poll(cx) {
+            Poll::Ready(result) => Poll::Ready(Some(result)),
+            Poll::Pending =>
+                revocation.as_mut().map_or(Poll::Pending, |it| it.as_mut().poll(cx).map(|()| None)),
+        }));
         match &deadline {
             None => Ok(exchange.await),
             Some(deadline) => {
@@ -220,7 +230,9 @@ async fn handle(
             }
         }
     };
-    let result = result.unwrap_or_else(|after| {
+    // The service may have acted on a revoked request, so this is not a denial.
+    let revoked = || Err(route.invalid_response(REVOKED_MESSAGE.into()));
+    let result = result.map(|result| result.unwrap_or_else(revoked)).unwrap_or_else(|after| {
         // A request that timed out while held reports the cause of the hold, since no endpoint was
         // slow.
         let Some(hold_cause) = outbound.state.hold_cause.take() else {
@@ -241,7 +253,7 @@ async fn handle(
         rejection.map_or(cause, ErrorCause::BadRequest)
     })?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return switch_protocols(downstream, state, route, response, upgrade);
+        return switch_protocols(downstream, state, route, response, upgrade, revocation);
     }
     let (mut parts, body) = response.into_parts();
     parts.version = Version::HTTP_11;
@@ -261,6 +273,7 @@ async fn handle(
         downstream.link.is_none() && content_type.is_some_and(has_grpc_trailers);
     let is_chunked = !parts.headers.contains_key(header::CONTENT_LENGTH) && is_unsized(&body);
     let mut body = UpstreamBody::new(body, lease, progress, deadline, drain_timer);
+    body.revocation = revocation;
     if let Some(link) = state.http11_link.as_ref().filter(|_| accepts_trailers && is_chunked) {
         body.set_trailer_slot(link.trailers.clone());
     }
@@ -303,6 +316,7 @@ fn switch_protocols(
     route: &RouteMatch,
     mut response: Response<Incoming>,
     upgrade: Option<OnUpgrade>,
+    revocation: Option<Revocation>,
 ) -> Result<Response<ResponseContent>, ErrorCause> {
     let (Some(client), Some(link)) = (upgrade, &downstream.link) else {
         return Err(
@@ -315,6 +329,7 @@ fn switch_protocols(
         &downstream.tunnels,
         client,
         endpoint,
+        revocation,
         (downstream.counters.track_request(), permit),
     );
     link.resolve_upgrade(state.number, UpgradeStatus::Accepted);

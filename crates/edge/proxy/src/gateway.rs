@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_controller::RangeWatcher;
+use synod_mesh::MeshEdge;
 use synod_nodes::NodeRecord;
 use synod_registry::{AddressKey, StableAddress};
 use synod_store::{Error as StoreError, KeyRange, Revision, SYNOD, Store};
@@ -144,6 +145,7 @@ impl Gateway {
             tunnels.set_table(mirror.tunnel_table());
         }
         let proxy = Proxy::start([], compile(&mirror).config, options.proxy, &tasks)?;
+        proxy.state().mesh.set_table(mirror.mesh_table());
         let address =
             match inherited.remove(GATEWAY) {
                 Some(socket) => proxy.accept_on(GATEWAY, socket).map_err(|source| {
@@ -273,6 +275,20 @@ impl Gateway {
         (self.proxy.take_route_stats(), self.proxy.take_spans())
     }
 
+    /// Returns and resets the counts of calls in the mesh.
+    #[must_use]
+    pub fn take_mesh_edges(&self) -> Vec<MeshEdge> {
+        self.proxy.state().mesh.take_edges()
+    }
+
+    /// Accepts the connections of meshed instances on `socket`, instead of on the previous one.
+    ///
+    /// # Errors
+    /// Fails if the socket cannot be registered with the runtime.
+    pub fn accept_shims(&self, socket: std::os::unix::net::UnixListener) -> io::Result<()> {
+        self.proxy.accept_shims(socket)
+    }
+
     /// Stops accepting, and waits until all connections have closed by themselves. Their requests
     /// are still routed by the store's current state.
     pub async fn retire(&self) {
@@ -340,6 +356,8 @@ impl GatewaySync {
         if let Some(tunnels) = self.proxy.tunnels() {
             tunnels.set_table(self.mirror.tunnel_table());
         }
+        // The rules of a new app apply before its services are reachable.
+        self.proxy.state().mesh.set_table(self.mirror.mesh_table());
         let compiled = compile(&self.mirror);
         let mut rejected = compiled.rejected;
         self.public_ports.set_routes(&self.proxy, &compiled.config);

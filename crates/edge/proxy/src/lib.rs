@@ -42,6 +42,7 @@ mod index_page;
 mod inspected_stream;
 mod interim;
 mod link;
+mod mesh;
 mod node_tunnel;
 mod options;
 mod outbound;
@@ -80,11 +81,12 @@ mod tunnel_server;
 mod withdrawal;
 
 pub use counters::{ListenerCounters, ListenerStats};
-pub use credentials::{GatewayCertificate, GatewayCredentials, GatewaySecret};
+pub use credentials::{GatewayCertificate, GatewayCredentials, GatewaySecret, MeshCredentials};
 pub use failed_connection::{FailedConnection, OnFailedConnection};
 pub use gateway::{
     Gateway, GatewayOptions, GatewayRoutes, GatewayStartError, InheritedListeners, RejectedObject,
 };
+pub use mesh::CallerKey;
 pub use node_tunnel::{NodeTunnels, TUNNEL_LISTENER, TunnelSetup, TunnelStats, UPLINK_LISTENER};
 pub use options::ProxyOptions;
 pub use plane::{

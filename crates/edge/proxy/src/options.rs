@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_routing::{HeadLimits, TrustedProxies};
 
-use crate::{GatewayCredentials, NodeTunnels, OnFailedConnection, PublicListeners};
+use crate::{CallerKey, GatewayCredentials, NodeTunnels, OnFailedConnection, PublicListeners};
 
 /// The limits and timeouts of a proxy.
 #[derive(Clone, Debug)]
@@ -60,6 +60,8 @@ pub struct ProxyOptions {
     pub credentials: Arc<GatewayCredentials>,
     /// Set on the nodes of a cluster.
     pub tunnels: Option<Arc<NodeTunnels>>,
+    /// Verifies the identities of sagas and subscriptions. The default key verifies none.
+    pub caller_key: CallerKey,
     /// The RNG seed for weighted routing. `None` picks a random seed.
     pub seed: Option<u64>,
 }
@@ -88,6 +90,7 @@ impl Default for ProxyOptions {
             on_failed_connection: None,
             credentials: Arc::default(),
             tunnels: None,
+            caller_key: CallerKey::default(),
             seed: None,
         }
     }

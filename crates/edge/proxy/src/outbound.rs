@@ -59,7 +59,12 @@ impl<'a> OutboundRequest<'a> {
     ) -> Self {
         // Retry only safe methods (RFC 9110 §9.2.1): a repeated DELETE would return 404.
         let is_retryable = state.progress.is_empty() && !is_upgrade && parts.method.is_safe();
-        let reuse = if is_retryable { ReusePolicy::Any } else { ReusePolicy::Probed };
+        let reuse = match is_retryable {
+            true => ReusePolicy::Any,
+            // In the mesh, another node lets only a connection's first request upgrade.
+            false if is_upgrade && state.mesh.is_some() => ReusePolicy::New,
+            false => ReusePolicy::Probed,
+        };
         let (uri, headers) = (std::mem::take(&mut parts.uri), std::mem::take(&mut parts.headers));
         let share = if downstream.is_public { PermitShare::Limited } else { PermitShare::All };
         Self {
@@ -128,6 +133,9 @@ impl<'a> OutboundRequest<'a> {
                 headers: &self.headers,
             };
             *route = route.reroute(downstream, &request)?;
+            if let Some(pass) = &mut self.state.mesh {
+                pass.admit(route.upstream(), Some((&self.method, self.uri.path())))?;
+            }
         }
     }
 
@@ -179,34 +187,35 @@ impl<'a> OutboundRequest<'a> {
             let endpoint = route.pick(&tried)?;
             self.state.attempts.endpoint = Some(endpoint.index);
             waiter.wait_for_turn().await;
-            let attempt_error = match endpoint.pool.lease(self.reuse, self.share).await {
-                Ok(mut lease) => {
-                    waiter.release_permit();
-                    let may_retry = lease.is_reused() && self.reuse != ReusePolicy::New;
-                    match self.send(&endpoint, &mut lease, may_retry).await {
-                        Ok(response) => return Ok((response, lease)),
-                        Err(attempt_error) if attempt_error.retry == RetryWindow::None => {
-                            return Err(attempt_error);
-                        }
-                        Err(attempt_error) => {
-                            if let Some(listener) = listener {
-                                listener.record_retry();
+            let attempt_error =
+                match endpoint.pool.lease(self.reuse, self.share, self.state.certificate()).await {
+                    Ok(mut lease) => {
+                        waiter.release_permit();
+                        let may_retry = lease.is_reused() && self.reuse != ReusePolicy::New;
+                        match self.send(&endpoint, &mut lease, may_retry).await {
+                            Ok(response) => return Ok((response, lease)),
+                            Err(attempt_error) if attempt_error.retry == RetryWindow::None => {
+                                return Err(attempt_error);
                             }
-                            self.count_retry(route);
-                            // Move on to the next endpoint: if this one is exiting, a new
-                            // connection would fail too.
-                            self.reuse = ReusePolicy::New;
-                            if may_retry {
-                                tried.push(endpoint.index);
-                                continue;
+                            Err(attempt_error) => {
+                                if let Some(listener) = listener {
+                                    listener.record_retry();
+                                }
+                                self.count_retry(route);
+                                // Move on to the next endpoint: if this one is exiting, a new
+                                // connection would fail too.
+                                self.reuse = ReusePolicy::New;
+                                if may_retry {
+                                    tried.push(endpoint.index);
+                                    continue;
+                                }
+                                attempt_error
                             }
-                            attempt_error
                         }
                     }
-                }
-                Err(CheckoutError::Overloaded) => endpoint.overloaded(),
-                Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
-            };
+                    Err(CheckoutError::Overloaded) => endpoint.overloaded(),
+                    Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
+                };
             tracing::debug!(cause = %attempt_error.cause, "skipping endpoint");
             tried.push(endpoint.index);
             endpoints_left = endpoints_left.saturating_sub(1);
@@ -344,7 +353,7 @@ fn upstream_failure(endpoint: &PickedEndpoint<'_>, error: &hyper::Error) -> Erro
 
 /// Returns whether the endpoint reported the request as unprocessed, by GOAWAY or `REFUSED_STREAM`.
 /// Any such request is safe to retry (RFC 9113 §8.7).
-fn is_unprocessed(error: &hyper::Error) -> bool {
+pub(crate) fn is_unprocessed(error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
     source.is_some_and(|error: &h2::Error| {
         error.is_remote()

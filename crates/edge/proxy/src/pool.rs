@@ -3,7 +3,7 @@
 //! Each endpoint and protocol has an [`EndpointPool`]. A configuration references its endpoints'
 //! pools directly, so requests need no lookup. HTTP/1.1 connections serve one request at a time and
 //! are reused newest first, so that surplus ones expire. HTTP/2 connections are shared by up to
-//! [`STREAMS_MAX`] requests.
+//! [`STREAMS_MAX`] requests. A tunnel in the mesh serves only the caller whose certificate it has.
 //!
 //! A server may close an idle connection just as it is reused. Connections known to be closed are
 //! skipped, and a request that cannot be retried also probes the socket first.
@@ -24,6 +24,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use synod_mesh::MeshIdentity;
 use synod_routing::{EndpointAddress, UpstreamProtocol};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -154,12 +155,14 @@ struct Http1Connection {
     /// yet.
     probe: Arc<net::TcpStream>,
     trailers: TrailerSlot,
+    caller: Option<MeshIdentity>,
     created_at: Instant,
 }
 
 struct Http2Connection {
     sender: http2::SendRequest<RequestBody>,
     load: Arc<Http2Load>,
+    caller: Option<MeshIdentity>,
     created_at: Instant,
 }
 
@@ -253,7 +256,9 @@ impl EndpointPool {
         self: &Arc<Self>,
         reuse: ReusePolicy,
         share: PermitShare,
+        caller: Option<&MeshIdentity>,
     ) -> Result<ConnectionLease, CheckoutError> {
+        let caller = caller.filter(|_| self.connector.is_tunnel());
         let guard = self.track_request().ok_or(CheckoutError::Withdrawn)?;
         let limited_permit = match share {
             PermitShare::All => None,
@@ -263,11 +268,13 @@ impl EndpointPool {
         // The large handshake futures are boxed, so that requests on idle connections do not pay
         // for them.
         let transport = match self.protocol {
-            UpstreamProtocol::Http2 => Box::pin(self.reserve_http2_stream()).await?,
-            UpstreamProtocol::Http1 | UpstreamProtocol::Tcp => match self.take_idle(reuse) {
-                Some(connection) => LeasedTransport::Reused(connection),
-                None => LeasedTransport::New(Box::pin(self.open_http1()).await?),
-            },
+            UpstreamProtocol::Http2 => Box::pin(self.reserve_http2_stream(caller)).await?,
+            UpstreamProtocol::Http1 | UpstreamProtocol::Tcp => {
+                match self.take_idle(reuse, caller) {
+                    Some(connection) => LeasedTransport::Reused(connection),
+                    None => LeasedTransport::New(Box::pin(self.open_http1(caller)).await?),
+                }
+            }
         };
         Ok(ConnectionLease { transport, guard, _permit: permit, _limited_permit: limited_permit })
     }
@@ -313,13 +320,19 @@ impl EndpointPool {
         permit.map_err(|_| CheckoutError::Overloaded)?.map_err(|_| CheckoutError::Withdrawn)
     }
 
-    fn take_idle(&self, reuse: ReusePolicy) -> Option<Http1Connection> {
+    fn take_idle(
+        &self,
+        reuse: ReusePolicy,
+        caller: Option<&MeshIdentity>,
+    ) -> Option<Http1Connection> {
         if reuse == ReusePolicy::New {
             return None;
         }
         let now = Instant::now();
         let mut idle = self.idle_http1.lock();
-        while let Some(candidate) = idle.pop() {
+        while let Some(index) = idle.iter().rposition(|it| it.connection.caller.as_ref() == caller)
+        {
+            let candidate = idle.remove(index);
             if self.is_fresh(&candidate, now)
                 && (reuse == ReusePolicy::Any || candidate.connection.is_reusable())
             {
@@ -340,12 +353,18 @@ impl EndpointPool {
             && self.connector.may_reuse(created_at)
     }
 
-    async fn connect(&self) -> Result<UpstreamStream, CheckoutError> {
-        self.connector.connect().await.map_err(CheckoutError::Connect)
+    async fn connect(
+        &self,
+        caller: Option<&MeshIdentity>,
+    ) -> Result<UpstreamStream, CheckoutError> {
+        self.connector.connect(caller).await.map_err(CheckoutError::Connect)
     }
 
-    async fn open_http1(&self) -> Result<Http1Connection, CheckoutError> {
-        let socket = self.connect().await?;
+    async fn open_http1(
+        &self,
+        caller: Option<&MeshIdentity>,
+    ) -> Result<Http1Connection, CheckoutError> {
+        let socket = self.connect(caller).await?;
         let probe = socket.socket().map_err(CheckoutError::Connect)?;
         let trailers = TrailerSlot::default();
         let io = TrailerWriter::new(UpstreamSocket::new(socket), trailers.clone());
@@ -353,12 +372,21 @@ impl EndpointPool {
         let (sender, connection) = handshake.map_err(CheckoutError::Handshake)?;
         // Connection errors reach the pending request, and are irrelevant if there is none.
         self.tasks.spawn(CONNECTION_TASK, async { drop(connection.with_upgrades().await) });
-        Ok(Http1Connection { sender, probe, trailers, created_at: Instant::now() })
+        Ok(Http1Connection {
+            sender,
+            probe,
+            trailers,
+            caller: caller.cloned(),
+            created_at: Instant::now(),
+        })
     }
 
     /// Reserves a stream on an HTTP/2 connection. Holds the lock while connecting, so that a burst
     /// of first requests opens only one connection.
-    async fn reserve_http2_stream(&self) -> Result<LeasedTransport, CheckoutError> {
+    async fn reserve_http2_stream(
+        &self,
+        caller: Option<&MeshIdentity>,
+    ) -> Result<LeasedTransport, CheckoutError> {
         let peer_state = self.connector.peer_state();
         let mut connections = self.http2_connections.lock().await;
         if self.connector.peer_state() > peer_state {
@@ -374,29 +402,41 @@ impl EndpointPool {
         });
         let free = connections.iter().find(|http2_connection| {
             let streams = http2_connection.load.streams.load(Ordering::Relaxed);
-            streams < STREAMS_MAX && self.is_below_max_age(http2_connection.created_at, now)
+            streams < STREAMS_MAX
+                && http2_connection.caller.as_ref() == caller
+                && self.is_below_max_age(http2_connection.created_at, now)
         });
         if let Some(http2_connection) = free {
             return Ok(http2_connection.reserve_stream());
         }
-        let socket = self.connect().await?;
-        let handshake = http2::Builder::new(Http2Spawner::new(self.tasks.clone()))
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_header_list_size(u32::try_from(self.options.limits.head_size_max).unwrap_or(65536))
-            .keep_alive_interval(Duration::from_secs(10))
-            .keep_alive_timeout(Duration::from_secs(10))
-            .handshake(TokioIo::new(socket))
-            .await;
+        let socket = self.connect(caller).await?;
+        let handshake =
+            http2_builder(&self.tasks, &self.options).handshake(TokioIo::new(socket)).await;
         let (sender, connection) = handshake.map_err(CheckoutError::Handshake)?;
         self.tasks.spawn(CONNECTION_TASK, async { drop(connection.await) });
-        let http2_connection =
-            Http2Connection { sender, load: Arc::default(), created_at: Instant::now() };
+        let http2_connection = Http2Connection {
+            sender,
+            load: Arc::default(),
+            caller: caller.cloned(),
+            created_at: Instant::now(),
+        };
         let transport = http2_connection.reserve_stream();
         connections.push(http2_connection);
         Ok(transport)
     }
+}
+
+/// Returns the settings of HTTP/2 connections to endpoints.
+pub(crate) fn http2_builder(tasks: &Tasks, options: &ProxyOptions) -> http2::Builder<Http2Spawner> {
+    let mut builder = http2::Builder::new(Http2Spawner::new(tasks.clone()));
+    builder
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_header_list_size(u32::try_from(options.limits.head_size_max).unwrap_or(65536))
+        .keep_alive_interval(Duration::from_secs(10))
+        .keep_alive_timeout(Duration::from_secs(10));
+    builder
 }
 
 impl Http1Connection {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -13,13 +13,14 @@ use parking_lot::Mutex;
 use synod_routing::{ListenerConfig, RoutingConfig};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 
 use crate::connection_limit::PublicConnectionLimit;
 use crate::credentials::NOT_A_GATEWAY;
 use crate::descriptors;
 use crate::downstream::ListenerContext;
 use crate::hold::HoldQueue;
+use crate::mesh::accept_shims;
 use crate::pool::UpstreamPool;
 use crate::proxy_state::ProxyState;
 use crate::serve::serve;
@@ -28,12 +29,13 @@ use crate::spans::SpanRecorder;
 use crate::tls::TlsTerminator;
 use crate::traffic::TrafficCounters;
 use crate::{
-    GatewayCredentials, ListenerCounters, ListenerStats, NodeTunnels, ProxyOptions, PublicListener,
-    RequestSpan, RouteStats, Withdrawal,
+    GatewayCredentials, ListenerStats, NodeTunnels, ProxyOptions, PublicListener, RequestSpan,
+    RouteStats, TUNNEL_LISTENER, UPLINK_LISTENER, Withdrawal,
 };
 
 const ACCEPT_TASK: TaskKind = TaskKind::long_running("proxy-accept").graceful();
 const CONNECTION_TASK: TaskKind = TaskKind::transient("proxy-connection").graceful();
+const SHIM_ACCEPT_TASK: TaskKind = TaskKind::long_running("mesh-accept");
 const SWEEP_TASK: TaskKind = TaskKind::long_running("proxy-sweep");
 /// The time allowed for closing unused upstream connections at shutdown.
 const UPSTREAM_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,14 +62,14 @@ pub struct Proxy {
     /// The parent of the accept loops, which may stop before the connections do.
     accept_tasks: Tasks,
     upstream_tasks: Tasks,
+    /// The loop that accepts the connections of meshed instances.
+    shim_tasks: Mutex<Option<Tasks>>,
 }
 
 struct BoundListener {
     socket: Arc<TcpListener>,
     address: SocketAddr,
-    counters: Arc<ListenerCounters>,
-    tasks: Tasks,
-    accept_tasks: Tasks,
+    context: ListenerContext,
 }
 
 #[derive(Debug, ThisError)]
@@ -96,6 +98,7 @@ impl Proxy {
         let credentials = std::mem::take(&mut options.credentials);
         let tls = TlsTerminator::default();
         tls.set_certificates(&credentials.certificates);
+        options.tunnels.iter().for_each(|tunnels| tunnels.set_identities(&credentials.mesh));
         let options = Arc::new(options);
         let upstream_tasks = tasks.child();
         let pool = UpstreamPool::new(options.clone(), upstream_tasks.clone());
@@ -116,6 +119,7 @@ impl Proxy {
             snapshot,
             options,
             hold_queue: hold,
+            mesh: Arc::default(),
             spans,
             traffic,
             pool,
@@ -129,6 +133,7 @@ impl Proxy {
             tasks: tasks.child(),
             accept_tasks: tasks.child(),
             upstream_tasks,
+            shim_tasks: Mutex::default(),
         };
         for (name, address) in listeners {
             if let Err(error) = this.listen(name, address) {
@@ -155,6 +160,7 @@ impl Proxy {
         if current.credentials.certificates != credentials.certificates {
             self.state.tls.set_certificates(&credentials.certificates);
         }
+        self.tunnels().iter().for_each(|tunnels| tunnels.set_identities(&credentials.mesh));
         if current.credentials != credentials {
             // The endpoints are the same, so nothing is withdrawn.
             drop(self.swap(current.config.clone(), credentials));
@@ -239,27 +245,59 @@ impl Proxy {
         socket.set_nonblocking(true)?;
         let socket = Arc::new(TcpListener::from_std(socket)?);
         let address = socket.local_addr()?;
-        let counters = Arc::new(ListenerCounters::default());
-        let (tasks, accept_tasks) = (self.tasks.child(), self.accept_tasks.child());
         let context = ListenerContext {
             proxy: self.state.clone(),
             listener: config_name(name).into(),
             public: PublicListener::from_name(name, address),
-            counters: counters.clone(),
-            tasks: tasks.clone(),
-            accept_tasks: accept_tasks.clone(),
+            caller: None,
+            counters: Arc::default(),
+            tasks: self.tasks.child(),
+            accept_tasks: self.accept_tasks.child(),
         };
-        accept_tasks.spawn(ACCEPT_TASK, accept(socket.clone(), context));
-        let bound = BoundListener { socket, address, counters, tasks, accept_tasks };
+        context.accept_tasks.spawn(ACCEPT_TASK, accept(socket.clone(), context.clone()));
+        let bound = BoundListener { socket, address, context };
         self.listeners.lock().insert(name.to_owned(), bound);
         Ok(address)
+    }
+
+    /// Accepts the connections of meshed instances on `socket`, instead of on the previous one.
+    pub(crate) fn accept_shims(
+        self: &Arc<Self>,
+        socket: std::os::unix::net::UnixListener,
+    ) -> io::Result<()> {
+        socket.set_nonblocking(true)?;
+        let (socket, tasks) = (UnixListener::from_std(socket)?, self.accept_tasks.child());
+        let accept = accept_shims(
+            socket,
+            Arc::downgrade(self),
+            self.accept_tasks.clone(),
+            self.tasks.clone(),
+        );
+        tasks.spawn(SHIM_ACCEPT_TASK, accept);
+        self.shim_tasks.lock().replace(tasks).iter().for_each(Tasks::cancel);
+        Ok(())
+    }
+
+    /// Returns the listener that a local client reaches at a port of `127.0.0.1`.
+    pub(crate) fn listener_on_loopback(&self, port: u16) -> Option<ListenerContext> {
+        let listeners = self.listeners.lock();
+        let bound = listeners.values().find(|BoundListener { address, .. }| {
+            address.port() == port
+                && (address.ip() == Ipv4Addr::LOCALHOST || address.ip().is_unspecified())
+        });
+        let context = bound.map(|bound| bound.context.clone());
+        context.filter(|it| !matches!(&*it.listener, TUNNEL_LISTENER | UPLINK_LISTENER))
+    }
+
+    pub(crate) fn state(&self) -> &Arc<ProxyState> {
+        &self.state
     }
 
     /// Closes a listener. Its connections close once their in-flight requests finish.
     pub fn close_listener(&self, name: &str) {
         if let Some(bound) = self.listeners.lock().remove(name) {
-            bound.accept_tasks.cancel();
-            bound.tasks.cancel();
+            bound.context.accept_tasks.cancel();
+            bound.context.tasks.cancel();
         }
         if let Some(tasks) = self.retired.lock().remove(name) {
             tasks.cancel();
@@ -270,7 +308,9 @@ impl Proxy {
     /// timeout for the last connection to close.
     pub async fn retire(&self) {
         let listeners = std::mem::take(&mut *self.listeners.lock());
-        self.retired.lock().extend(listeners.into_iter().map(|(name, bound)| (name, bound.tasks)));
+        self.retired
+            .lock()
+            .extend(listeners.into_iter().map(|(name, bound)| (name, bound.context.tasks)));
         self.accept_tasks.cancel();
         while self.tasks.running().iter().any(|task| *task != SWEEP_TASK.name) {
             tokio::time::sleep(RETIRE_POLL_INTERVAL).await;
@@ -309,7 +349,10 @@ impl Proxy {
     #[must_use]
     pub fn listener_stats(&self) -> BTreeMap<String, ListenerStats> {
         let listeners = self.listeners.lock();
-        listeners.iter().map(|(name, bound)| (name.clone(), bound.counters.stats())).collect()
+        listeners
+            .iter()
+            .map(|(name, bound)| (name.clone(), bound.context.counters.stats()))
+            .collect()
     }
 
     /// Returns and resets the request statistics of each service and route.

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use crate::ProxyOptions;
 use crate::connection_limit::PublicConnectionLimit;
 use crate::hold::HoldQueue;
+use crate::mesh::MeshState;
 use crate::pool::UpstreamPool;
 use crate::snapshot::ConfigSnapshot;
 use crate::spans::SpanRecorder;
@@ -18,6 +19,7 @@ pub(crate) struct ProxyState {
     pub(crate) snapshot: ArcSwap<ConfigSnapshot>,
     pub(crate) options: Arc<ProxyOptions>,
     pub(crate) hold_queue: HoldQueue,
+    pub(crate) mesh: Arc<MeshState>,
     pub(crate) spans: SpanRecorder,
     pub(crate) traffic: TrafficCounters,
     pub(crate) pool: UpstreamPool,

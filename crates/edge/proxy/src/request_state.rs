@@ -7,13 +7,16 @@ use http::Version;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
 use hyper::body::Incoming;
-use synod_routing::{ErrorCause, RequestHost, is_grpc, is_local_caller};
+use synod_mesh::MeshIdentity;
+use synod_routing::{EndpointAddress, ErrorCause, RequestHost, is_grpc, is_local_caller};
 
 use crate::downstream::Downstream;
 use crate::error_response::ErrorResponseOptions;
 use crate::link::ReaderLink;
+use crate::mesh::MeshPass;
 use crate::request_body::{RequestBody, UploadProgress};
 use crate::response_policies::ResponsePolicies;
+use crate::route_match::RouteMatch;
 use crate::spans::AttemptSummary;
 use crate::traffic::RouteCounters;
 
@@ -28,6 +31,8 @@ pub(crate) struct RequestState {
     /// Counts the request if it has a route but reaches no target.
     pub(crate) counters: Option<Arc<RouteCounters>>,
     pub(crate) policies: Option<Box<ResponsePolicies>>,
+    /// Set if the caller or the target is in the mesh.
+    pub(crate) mesh: Option<Box<MeshPass>>,
     /// The failure of the last attempt, while the request waits for a retry.
     pub(crate) hold_cause: Option<ErrorCause>,
     /// Whether the request is for a stream without a deadline, whose response head may arrive only
@@ -65,6 +70,7 @@ impl RequestState {
             attempts: AttemptSummary::default(),
             counters: None,
             policies: None,
+            mesh: None,
             hold_cause: None,
             may_idle: false,
             grpc_content_type,
@@ -74,6 +80,18 @@ impl RequestState {
             progress,
             target: None,
         }
+    }
+
+    /// Returns the identity whose certificate the request's tunnel presents instead of the node's.
+    pub(crate) fn certificate(&self) -> Option<&MeshIdentity> {
+        self.mesh.as_ref()?.certificate()
+    }
+
+    /// Counts the request as a call in the mesh, if it is one.
+    pub(crate) fn record_mesh_call(&self, route: Option<&RouteMatch>) {
+        let Some(pass) = &self.mesh else { return };
+        let endpoint = self.attempts.endpoint.and_then(|it| route?.upstream().endpoints.get(it));
+        pass.record(endpoint.is_some_and(|it| matches!(it.address, EndpointAddress::Tunnel(_))));
     }
 
     /// Records the host of the validated request.

@@ -15,6 +15,7 @@ use crate::drain_timer::DrainTimer;
 use crate::error_headers::grpc_truncation_trailers;
 use crate::gzip::GzipStream;
 use crate::link::ReaderLink;
+use crate::mesh::{REVOKED_MESSAGE, Revocation};
 use crate::policy_chain::ConcurrencyPermit;
 use crate::pool::ConnectionLease;
 use crate::request_body::UploadProgress;
@@ -72,6 +73,8 @@ pub(crate) struct UpstreamBody {
     has_grpc_trailers: bool,
     /// Receives the trailers if the body is sent chunked to a client that accepts them.
     trailers: Option<TrailerSlot>,
+    /// Set for a call in the mesh.
+    pub(crate) revocation: Option<Revocation>,
 }
 
 /// Counts a request as in flight until it is dropped.
@@ -104,6 +107,7 @@ impl UpstreamBody {
             drain_timer,
             has_grpc_trailers: false,
             trailers: None,
+            revocation: None,
         };
         if this.inner.is_end_stream() {
             this.release_connection();
@@ -138,6 +142,11 @@ impl UpstreamBody {
                 reporter.report(reason);
             }
         };
+        if self.revocation.take_if(|it| it.as_mut().poll(cx).is_ready()).is_some() {
+            self.lease = None;
+            report(&REVOKED_MESSAGE);
+            return Poll::Ready(Some(Err(REVOKED_MESSAGE.into())));
+        }
         let is_expired = self.deadline.as_ref().is_some_and(RequestDeadline::is_total_expired);
         match Pin::new(&mut self.inner).poll_frame(cx) {
             Poll::Ready(Some(Ok(_))) | Poll::Pending if is_expired => {
@@ -235,7 +244,7 @@ impl Body for ProxyResponseBody {
 }
 
 /// Returns whether the endpoint reset this stream, as opposed to closing the connection.
-fn is_reset(error: &hyper::Error) -> bool {
+pub(crate) fn is_reset(error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
     source.is_some_and(h2::Error::is_reset)
 }

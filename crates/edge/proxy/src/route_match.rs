@@ -5,7 +5,7 @@ use std::sync::Arc;
 use synod_registry::AddressKey;
 use synod_routing::{
     ClusterIndex, ErrorCause, HttpRoute, ListenerConfig, RejectionKind, RouteIndex, RouteRequest,
-    RouteTimeout,
+    RouteTimeout, UpstreamCluster,
 };
 use synod_spec::{Listener, Route};
 
@@ -98,7 +98,7 @@ impl RouteMatch {
         let snapshot = proxy.snapshot.load_full();
         let listener = AddressKey::service(app, &target.service, &target.port).to_string();
         let ListenerConfig::Http(table) = snapshot.config.listener(&listener)? else { return None };
-        let route = table.routes().next()?;
+        let route = table.routes().find(|route| route.name.is_empty())?;
         let cluster = route.targets.first()?.cluster;
         let index = route.index;
         let counters = snapshot.routes.get(index).counters.first()?.clone();
@@ -118,6 +118,10 @@ impl RouteMatch {
     /// Picks the next endpoint, round-robin.
     pub(crate) fn pick(&self, tried: &[usize]) -> Result<PickedEndpoint<'_>, AttemptError> {
         self.snapshot.pick(self.cluster, tried)
+    }
+
+    pub(crate) fn upstream(&self) -> &UpstreamCluster {
+        self.snapshot.config.cluster(self.cluster)
     }
 
     pub(crate) fn service(&self) -> &str {

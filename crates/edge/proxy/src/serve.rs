@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +51,10 @@ pub(crate) async fn serve(context: ListenerContext, socket: TcpStream) {
         return Box::pin(tunnel_server::serve(&context, socket)).await;
     }
     let Ok(mut peer) = socket.peer_addr().map(|peer| peer.ip().to_canonical()) else { return };
+    if context.caller.is_some() {
+        // The address of an instance's own namespace means nothing to routes and services.
+        peer = Ipv4Addr::LOCALHOST.into();
+    }
     let deadline = Instant::now() + context.proxy.options.head_timeout;
     let (mut socket, tls) = match open(&context, socket, &mut peer, deadline).await {
         Ok(opened) => opened,
@@ -78,6 +82,7 @@ pub(crate) async fn serve(context: ListenerContext, socket: TcpStream) {
         listener: context.listener,
         counters: context.counters,
         peer,
+        caller: context.caller,
         peer_header,
         is_public: context.public.is_some(),
         client: socket.client.clone(),
@@ -109,10 +114,7 @@ async fn open(
     deadline: Instant,
 ) -> io::Result<(ClientStream, Option<TlsSession>)> {
     let Some(listener) = context.public else {
-        return Ok((
-            ClientStream { transport: ClientTransport::Plain(socket), client: None },
-            None,
-        ));
+        return Ok((ClientStream::plain(socket), None));
     };
     let opened = Box::pin(public::open(&context.proxy, listener, socket, peer));
     tokio::select! {

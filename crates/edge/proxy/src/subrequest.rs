@@ -13,6 +13,7 @@ use synod_spec::{Listener, Route};
 use tokio::time::{Instant, timeout};
 
 use crate::abandoned::CLIENT_CLOSED_REQUEST;
+use crate::mesh::MeshPass;
 use crate::outbound::{OutboundRequest, UpstreamResponse};
 use crate::proxy_state::ProxyState;
 use crate::request_state::RequestState;
@@ -34,6 +35,8 @@ pub(crate) struct Subrequest<'a> {
     pub(crate) parent: Option<&'a RequestTrace>,
     /// The route whose resilience settings override the service's.
     pub(crate) route: Option<&'a Route>,
+    /// The name of the route that makes the call, which is its identity in the mesh.
+    pub(crate) caller: &'a str,
 }
 
 impl Subrequest<'_> {
@@ -68,7 +71,12 @@ impl Subrequest<'_> {
         remaining: Duration,
     ) -> Result<Response<Bytes>, ErrorCause> {
         let SubrequestRecord { proxy, info, route, state, .. } = record;
-        let headers = std::mem::take(&mut self.headers);
+        let mut headers = std::mem::take(&mut self.headers);
+        state.mesh = MeshPass::enter(&proxy.mesh, None, self.app, Some(self.caller))?;
+        if let Some(pass) = &mut state.mesh {
+            pass.admit(route.upstream(), Some((&self.method, self.uri.path())))?;
+            pass.set_header(&mut headers);
+        }
         let host =
             headers.get(header::HOST).cloned().unwrap_or(HeaderValue::from_static("localhost"));
         let mut outbound = OutboundRequest::for_subrequest(
@@ -148,6 +156,7 @@ impl Drop for SubrequestRecord<'_> {
         let instance = attempts.endpoint.map(|index| self.route.instance(index));
         let elapsed = self.info.started_at.elapsed();
         counters.record(status, elapsed);
+        self.state.record_mesh_call(Some(&self.route));
         let outcome = SpanOutcome { counters, instance, status, elapsed, attempts, cause };
         self.proxy.spans.record(&self.info, &outcome);
     }

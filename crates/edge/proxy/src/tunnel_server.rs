@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_crypto::constant_time_eq;
+use synod_mesh::IdentityKind;
 use synod_netns::UplinkRequest;
 use synod_routing::{TunnelTarget, UpstreamProtocol};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
@@ -13,12 +14,14 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 
+use crate::client_stream::{ClientStream, ClientTransport};
 use crate::coalesce::UpstreamSocket;
 use crate::connector::connect_direct;
 use crate::downstream::ListenerContext;
+use crate::mesh::{GuardedCall, MeshGate, connect_local};
 use crate::node_tunnel::{
-    ACCEPTED, CONNECT, HEARTBEAT, NodeTunnels, PeerState, REFUSED, TunnelPeer, UPLINK_LISTENER,
-    read_line, write_line,
+    ACCEPTED, CONNECT, HEARTBEAT, NodeTunnels, PeerState, REFUSED, TunnelCaller, TunnelPeer,
+    UPLINK_LISTENER, read_line, write_line,
 };
 use crate::pool::EndpointGuard;
 use crate::proxy_state::ProxyState;
@@ -47,23 +50,29 @@ async fn serve_node(
     let (mut stream, caller) = timeout(HANDSHAKE_TIMEOUT, tunnels.accept(socket)).await??;
     let served = async {
         let request = timeout(HANDSHAKE_TIMEOUT, read_line(&mut stream)).await??;
-        if request.starts_with(HEARTBEAT) {
+        if request.starts_with(HEARTBEAT) && caller.service.is_none() {
             return echo(context, &mut stream).await;
         }
-        let (target, guard) = match dial(&context.proxy, tunnels, &caller, &request).await {
-            Ok(dialed) => dialed,
+        let target = match dial(&context.proxy, tunnels, &caller, &request).await {
+            Ok(target) => target,
             Err(error) => return write_line(&mut stream, &format!("{REFUSED}{error}")).await,
         };
         write_line(&mut stream, ACCEPTED).await?;
+        let DialedTarget { socket, guard, gate } = target;
+        if let Some(gate) = gate {
+            let client =
+                ClientStream { transport: ClientTransport::Tls(stream.into()), client: None };
+            return Box::pin(gate.relay(client, socket, &context.accept_tasks)).await;
+        }
         if guard.is_none() {
-            return relay(&mut stream, target).await;
+            return relay(&mut stream, socket).await;
         }
         // An HTTP server may respond and close before it has read the whole request.
-        copy_bidirectional(&mut stream, &mut UpstreamSocket::new(target)).await.map(drop)
+        copy_bidirectional(&mut stream, &mut UpstreamSocket::new(socket)).await.map(drop)
     };
     tokio::select! {
         biased;
-        () = caller.tasks.cancelled() => Ok(()),
+        () = caller.peer.tasks.cancelled() => Ok(()),
         result = served => result,
     }
 }
@@ -82,53 +91,108 @@ async fn echo(context: &ListenerContext, stream: &mut TlsStream<TcpStream>) -> i
     }
 }
 
-/// Connects to the target of `request`, if the caller may reach it. The guard of an HTTP or gRPC
-/// port makes the instance's drain wait for the tunnel.
+struct DialedTarget {
+    socket: TcpStream,
+    /// Makes the drain of an HTTP or gRPC port's instance wait for the tunnel.
+    guard: Option<EndpointGuard>,
+    /// Set if the target is in the mesh.
+    gate: Option<MeshGate>,
+}
+
+/// Connects to the target of `request`, if the caller may reach it.
 async fn dial(
-    proxy: &ProxyState,
+    proxy: &Arc<ProxyState>,
     tunnels: &NodeTunnels,
-    caller: &TunnelPeer,
+    caller: &TunnelCaller,
     request: &str,
-) -> io::Result<(TcpStream, Option<EndpointGuard>)> {
+) -> io::Result<DialedTarget> {
     let (table, limit) = (tunnels.table.load_full(), proxy.options.connect_timeout);
     match request.strip_prefix(CONNECT).and_then(TunnelTarget::parse) {
         Some(TunnelTarget::Container { app, address, caller: source }) => {
-            let app = table.containers.get(&app).filter(|app| app.callers.contains(&caller.id));
-            let location = app.and_then(|app| app.locations.get(address.ip()));
-            if location.is_none_or(|(node, _)| *node != table.own_id) {
-                return Err(io::Error::other("it has no such container for the caller"));
+            let unknown = || io::Error::other("it has no such container for the caller");
+            let containers =
+                table.containers.get(&app).filter(|it| it.callers.contains(&caller.peer.id));
+            let location = containers.and_then(|it| it.locations.get(address.ip()));
+            location.filter(|(node, _)| *node == table.own_id).ok_or_else(unknown)?;
+            let mesh = proxy.mesh.table.load_full();
+            let mut gate = None;
+            if mesh.apps.contains_key(&app) || caller.service.is_some() {
+                let instance = mesh.instance(&app, *address.ip()).ok_or_else(unknown)?;
+                let (port, protocol) = instance.port(address.port());
+                gate = open_gate(proxy, caller, instance.identity.as_str(), &port, protocol)?;
             }
-            let socket = timeout(limit, synod_netns::connect_as(source, address)).await??;
-            socket.set_nodelay(true)?;
-            Ok((socket, None))
+            Ok(DialedTarget {
+                socket: connect_local(proxy, source, address).await?,
+                guard: None,
+                gate,
+            })
         }
         Some(TunnelTarget::Instance { service, instance, port }) => {
-            dial_instance(proxy, &service, &instance, port).await
+            dial_instance(proxy, caller, &service, &instance, port).await
         }
-        Some(TunnelTarget::Route { listener }) => match tunnels.routes.load_full().get(&listener) {
-            Some(address) => Ok((connect_direct(*address, limit).await?, None)),
-            None => Err(io::Error::other("it is not a gateway for this route")),
-        },
+        Some(TunnelTarget::Route { listener }) => {
+            let address = tunnels.routes.load().get(&listener).copied();
+            let address = address.filter(|_| caller.service.is_none());
+            let address = address.ok_or(io::Error::other("it is not a gateway for this route"))?;
+            Ok(DialedTarget {
+                socket: connect_direct(address, limit).await?,
+                guard: None,
+                gate: None,
+            })
+        }
         None => Err(io::Error::other("it does not understand the request; upgrade it")),
     }
 }
 
 async fn dial_instance(
-    proxy: &ProxyState,
+    proxy: &Arc<ProxyState>,
+    caller: &TunnelCaller,
     service: &str,
     instance: &str,
     port: u16,
-) -> io::Result<(TcpStream, Option<EndpointGuard>)> {
+) -> io::Result<DialedTarget> {
     let not_ready = || io::Error::other("the instance is not ready on this port");
     let snapshot = proxy.snapshot.load_full();
     let has_port = |address: &SocketAddr| address.port() == port;
     let mut endpoints = snapshot.endpoints_of(service, instance).into_iter();
     let found = endpoints.find_map(|it| Some((it.pool.direct_address().filter(has_port)?, it)));
     let (address, endpoint) = found.ok_or_else(not_ready)?;
+    let protocol = endpoint.pool.protocol();
+    let mut gate = open_gate(proxy, caller, service, &endpoint.cluster.port, protocol)?;
+    gate.iter_mut().for_each(|gate| gate.is_counted = false);
     let guard = endpoint.pool.track_request().ok_or_else(not_ready)?;
     let socket = connect_direct(address, proxy.options.connect_timeout).await;
     let socket = socket.inspect_err(|_| endpoint.report_failure())?;
-    Ok((socket, (endpoint.pool.protocol() != UpstreamProtocol::Tcp).then_some(guard)))
+    Ok(DialedTarget { socket, guard: (protocol != UpstreamProtocol::Tcp).then_some(guard), gate })
+}
+
+/// Checks a tunnel to `service` against the mesh's rules. Returns `None` if its app has none.
+fn open_gate(
+    proxy: &Arc<ProxyState>,
+    caller: &TunnelCaller,
+    service: &str,
+    port: &str,
+    protocol: UpstreamProtocol,
+) -> io::Result<Option<MeshGate>> {
+    let (table, identity) = (proxy.mesh.table.load(), &caller.identity);
+    if caller.service.as_ref().is_some_and(|it| it.as_str() != service) {
+        return Err(io::Error::other("the handshake was for another service"));
+    }
+    if !table.apps.contains_key(service.split('/').next().unwrap_or_default()) {
+        return Ok(None);
+    }
+    // A certificate outlives its instance.
+    let placement = (identity.name().to_owned(), caller.peer.id.clone());
+    let app = identity.app().and_then(|app| table.apps.get(app));
+    if identity.kind() == IdentityKind::Service
+        && !app.is_some_and(|it| it.placements.contains(&placement))
+    {
+        return Err(io::Error::other(format!("the caller's node has no instance of {identity}")));
+    }
+    let call = GuardedCall::connection(identity.clone(), service, port, protocol);
+    let mut gate = MeshGate::open(proxy, call, protocol)?;
+    gate.is_encrypted = true;
+    Ok(Some(gate))
 }
 
 async fn serve_shim(tunnels: &NodeTunnels, mut shim: TcpStream) -> io::Result<()> {

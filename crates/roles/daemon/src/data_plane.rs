@@ -18,7 +18,7 @@ use synod_agent::{SystemProcess, offline};
 use synod_base::Backoff;
 use synod_datadir::DataDir;
 use synod_proxy::{
-    ControlConnection, DataPlaneSetup, DataPlaneView, ProxyBindError, PublicListeners,
+    CallerKey, ControlConnection, DataPlaneSetup, DataPlaneView, ProxyBindError, PublicListeners,
     TrustedProxies,
 };
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
@@ -81,6 +81,7 @@ pub struct GatewayExposure {
 pub struct DataPlaneHandle {
     /// The store that the data plane reads, which is a cache in a cluster.
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) caller_key: CallerKey,
     view: Arc<DataPlaneView>,
     port: u16,
     public_listeners: Vec<String>,
@@ -135,6 +136,7 @@ impl DataPlaneHandle {
         self::store_listener(&store_socket, &store, adopted, credentials, &tasks)
             .await?
             .start(metrics, &tasks);
+        let caller_key = CallerKey::new(synod_netns::load_mesh_key(data_dir.path())?);
         let setup = DataPlaneSetup {
             program: executable_id()?,
             node: adopted.node.clone(),
@@ -143,6 +145,7 @@ impl DataPlaneHandle {
             trusted_proxies: exposure.trusted_proxies.to_string(),
             public_listeners: public_listeners.clone(),
             tunnel,
+            caller_key: caller_key.clone(),
         };
         // After a restore from an older backup, the data plane would wait for a revision that the
         // store does not have, so replace it.
@@ -179,7 +182,7 @@ impl DataPlaneHandle {
             // Wait for the old port, since the user may move the gateway back immediately.
             let _ = timeout(PORT_RELEASE_TIMEOUT, wait_for_free_port(old_address)).await;
         }
-        Ok(Self { store, view, port, public_listeners, dirs, tasks })
+        Ok(Self { store, caller_key, view, port, public_listeners, dirs, tasks })
     }
 
     /// Returns the gateway's port.
@@ -383,6 +386,10 @@ impl DataPlaneController {
         };
         if connection.setup() != Some(&self.setup) {
             connection.start(self.setup.clone(), &self.view).await?;
+        }
+        match synod_netns::bind_mesh_socket(&self.dirs.data_dir) {
+            Ok(socket) => connection.send_mesh_listener(&socket).await?,
+            Err(error) => tracing::warn!(%error, "meshed instances cannot reach a new data plane"),
         }
         connection.send_daemon_listener(&self.view).await
     }

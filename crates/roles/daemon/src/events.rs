@@ -6,6 +6,8 @@ use anyhow::Result;
 use synod_app::{AppRelay, standby_sender};
 use synod_caller::{CallTracer, ServiceClient};
 use synod_events::{AppKeyspaces, Subscriptions};
+use synod_mesh::PROOF_HEADER;
+use synod_proxy::CallerKey;
 use synod_registry::{AddressCache, AddressStore};
 use synod_sagas::Sagas;
 use synod_spec::Listener;
@@ -21,6 +23,7 @@ pub(crate) async fn start(
     store_handle: &StoreHandle,
     now_ms: fn() -> u64,
     tracer: CallTracer,
+    caller_key: CallerKey,
     relay: Option<&AppRelay>,
     app_server: &AppServer,
     tasks: &Tasks,
@@ -45,6 +48,7 @@ pub(crate) async fn start(
     let address = move |app: &str, to: &Listener| cache.service(app, &to.service, &to.port);
     let client = ServiceClient::new(Arc::new(address))
         .with_tracer(tracer)
+        .with_proof(PROOF_HEADER, Arc::new(move |identity| caller_key.prove(identity)))
         .with_node_sender(store_handle.peers.clone().map(standby_sender));
     let transport = synod_events::http_transport(client.clone());
     let mut deliveries = subscriptions.delivery_service(&store_handle.node, transport);

@@ -48,6 +48,9 @@ pub type NodeSender = Arc<
         + Sync,
 >;
 
+/// Returns the proof that a request is from an identity of the mesh.
+pub type CallerProver = Arc<dyn Fn(&str) -> String + Send + Sync>;
+
 /// Calls services. Clones share a connection pool.
 #[derive(Clone)]
 pub struct ServiceClient {
@@ -56,10 +59,14 @@ pub struct ServiceClient {
     tracer: CallTracer,
     node_sender: Option<NodeSender>,
     node: Option<Arc<str>>,
+    /// With the header that carries the proof.
+    prover: Option<(HeaderName, CallerProver)>,
 }
 
 #[derive(Clone, Debug)]
 pub struct ServiceRequest {
+    /// The caller's name in its app, such as `saga.checkout`.
+    pub caller: String,
     /// The headers, without `Content-Length`.
     pub headers: HeaderMap,
     pub body: Bytes,
@@ -107,6 +114,7 @@ impl ServiceClient {
             tracer: CallTracer::default(),
             node_sender: None,
             node: None,
+            prover: None,
         }
     }
 
@@ -118,6 +126,21 @@ impl ServiceClient {
     #[must_use]
     pub fn with_node_sender(self, node_sender: Option<NodeSender>) -> Self {
         Self { node_sender, ..self }
+    }
+
+    #[must_use]
+    pub fn with_proof(self, header: &'static str, prover: CallerProver) -> Self {
+        Self { prover: Some((HeaderName::from_static(header), prover)), ..self }
+    }
+
+    /// Adds the proof that a request to a stable address is from `caller`, such as `saga.checkout`.
+    /// The gateway removes it.
+    pub fn identify(&self, app: &str, caller: &str, headers: &mut HeaderMap) {
+        if let Some((name, prove)) = &self.prover
+            && let Ok(proof) = prove(&format!("{app}/{caller}")).try_into()
+        {
+            headers.insert(name, proof);
+        }
     }
 
     /// Returns a client for addresses on `node`, which it reaches through the [`NodeSender`].
@@ -194,6 +217,7 @@ impl ServiceClient {
         let status = response.status().as_u16();
         let cause = response.headers().get("x-synod-cause").map(HeaderValue::as_bytes);
         let is_unavailable = cause.is_some_and(|cause| UNAVAILABLE_CAUSES.contains(&cause));
+        let is_denied = cause == Some(b"mesh_denied");
         let retry_after = retry_after(response.headers(), SystemTime::now());
         let location = response.headers().get(LOCATION);
         let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
@@ -203,6 +227,9 @@ impl ServiceClient {
             Err(ReadBodyError::TooLong) => CallBody::TooLong,
             Err(ReadBodyError::Connection(_)) => CallBody::Incomplete,
         };
+        if is_denied {
+            return CallOutcome::Unavailable { reason: summarize(body.bytes()) };
+        }
         if is_unavailable {
             return CallOutcome::Unavailable {
                 reason: format!("no instance of {} is ready", to.service),
@@ -290,8 +317,14 @@ mod tests {
             let (headers, body, timeout) =
                 (HeaderMap::new(), Bytes::new(), Duration::from_secs(60));
             let client = ServiceClient::new(Arc::new(|_, _| None));
-            let call =
-                ServiceRequest { headers, body, timeout, response_bytes_max: 1, trace: None };
+            let call = ServiceRequest {
+                caller: String::new(),
+                headers,
+                body,
+                timeout,
+                response_bytes_max: 1,
+                trace: None,
+            };
             let (outcome, _stream) =
                 tokio::join!(client.post(listener.local_addr().ok(), &to, call), respond);
             assert_eq!(

@@ -25,13 +25,22 @@ pub fn http_transport(client: ServiceClient) -> PushTransport {
 async fn push(client: &ServiceClient, request: &PushRequest) -> PushResult {
     let target = request.subscription.to.as_ref().expect("a push subscription has a target");
     // Requests to the instance of a rebuild bypass the gateway.
-    let address = rebuild_subscription::standby_address(target)
-        .unwrap_or_else(|| client.address(&request.app, target));
+    let standby = rebuild_subscription::standby_address(target);
+    let address = standby.unwrap_or_else(|| client.address(&request.app, target));
     let mut headers = request.event.headers();
     let name = rebuild_subscription::base_name(&request.subscription.name);
     headers.insert("synod-subscription", HeaderValue::from_str(name).expect("names are ASCII"));
     headers.insert("synod-attempt", HeaderValue::from(request.attempt));
+    let caller = format!("subscription.{name}");
+    match standby {
+        Some(_) => {
+            let identity = HeaderValue::try_from(format!("{}/{caller}", request.app));
+            headers.insert("synod-caller", identity.expect("names are ASCII"));
+        }
+        None => client.identify(&request.app, &caller, &mut headers),
+    }
     let call = ServiceRequest {
+        caller,
         headers,
         body: Bytes::copy_from_slice(request.event.body()),
         timeout: request.subscription.timeout,

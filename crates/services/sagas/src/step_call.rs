@@ -26,8 +26,9 @@ pub type StepTransport = Arc<
 /// Returns a transport that sends requests over HTTP.
 #[must_use]
 pub fn http_transport(client: ServiceClient) -> StepTransport {
-    Arc::new(move |app, to, call| {
+    Arc::new(move |app, to, mut call| {
         let client = client.clone();
+        client.identify(&app, &call.caller, &mut call.headers);
         Box::pin(async move { client.post(client.address(&app, &to), &to, call).await })
     })
 }
@@ -112,6 +113,7 @@ pub(crate) fn build_request(
     let (body, timeout, max_response_bytes) =
         (encode_body(record, |step| is_included[step]), step.timeout, MAX_RESPONSE_BYTES);
     ServiceRequest {
+        caller: format!("saga.{}", record.definition.spec.name),
         headers,
         body: body.into(),
         timeout,

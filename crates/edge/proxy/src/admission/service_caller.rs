@@ -16,7 +16,11 @@ use crate::subrequest::Subrequest;
 const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The reference is weak, because the proxy owns the key cache that may keep this caller.
-pub(super) struct ProxyServiceCaller(pub(super) Weak<ProxyState>);
+pub(super) struct ProxyServiceCaller {
+    pub(super) proxy: Weak<ProxyState>,
+    /// The name of the route that authenticates.
+    pub(super) route: String,
+}
 
 impl ServiceCaller for ProxyServiceCaller {
     fn call(
@@ -26,7 +30,8 @@ impl ServiceCaller for ProxyServiceCaller {
         request: Request<()>,
         body_len_max: usize,
     ) -> BoxFuture<'static, Result<Response<Bytes>, String>> {
-        let (proxy, app, target) = (self.0.upgrade(), app.to_owned(), to.clone());
+        let (proxy, app, target) = (self.proxy.upgrade(), app.to_owned(), to.clone());
+        let route = self.route.clone();
         let (parts, ()) = request.into_parts();
         Box::pin(async move {
             let proxy = proxy.ok_or("the gateway is shutting down")?;
@@ -40,6 +45,7 @@ impl ServiceCaller for ProxyServiceCaller {
                 body_max: body_len_max,
                 parent: None,
                 route: None,
+                caller: &route,
             };
             subrequest.send(&proxy).await.map_err(|cause| cause.to_string())
         })

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod external;
+mod mesh;
 mod unreadable;
 mod upstream_cache;
 

@@ -51,7 +51,7 @@ pub(crate) enum PeerState {
 
 pub(crate) struct TunnelPeer {
     pub(crate) id: String,
-    name: String,
+    pub(super) name: String,
     address: Mutex<NodeAddress>,
     connector: TlsConnector,
     state: watch::Sender<PeerState>,
@@ -130,13 +130,23 @@ impl TunnelPeer {
 
     /// Opens a tunnel. After an error, the target has received no data.
     pub(crate) async fn connect(&self, target: &TunnelTarget) -> io::Result<UpstreamStream> {
+        self.connect_with(&self.connector, NodePurpose::Tunnel.tls_name(&self.id), target).await
+    }
+
+    /// Like [`connect`](Self::connect), with other certificates than those of the two nodes.
+    pub(super) async fn connect_with(
+        &self,
+        connector: &TlsConnector,
+        tls_name: String,
+        target: &TunnelTarget,
+    ) -> io::Result<UpstreamStream> {
         self.used.notify_one();
         let request = format!("{CONNECT}{target}");
         let (before, mut states) = (self.state(), self.state.subscribe());
         let result = tokio::select! {
             biased;
             _ = states.wait_for(|now| *now > before || *now == PeerState::Down) => Err(no_response()),
-            opened = self.open(&request) => opened,
+            opened = self.open_with(connector, tls_name, &request) => opened,
         };
         let result = result.and_then(|stream| self.track(stream));
         let counter = if result.is_ok() { &self.opened } else { &self.failed };
@@ -149,13 +159,22 @@ impl TunnelPeer {
 
     /// Connects, sends the request line, and waits until the node accepts it.
     pub(super) async fn open(&self, request: &str) -> io::Result<TlsStream<TcpStream>> {
-        let name = ServerName::try_from(NodePurpose::Tunnel.tls_name(&self.id));
+        self.open_with(&self.connector, NodePurpose::Tunnel.tls_name(&self.id), request).await
+    }
+
+    async fn open_with(
+        &self,
+        connector: &TlsConnector,
+        tls_name: String,
+        request: &str,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from(tls_name);
         let (name, address) = (name.map_err(io::Error::other)?, self.address.lock().clone());
         let opened = async {
             let socket = synod_http_client::connect_tcp(&address.host, address.tunnel_port).await?;
             socket.set_nodelay(true)?;
             synod_sys::socket::keep_alive(&socket, KEEPALIVE_IDLE)?;
-            let mut stream = self.connector.connect(name, socket).await?;
+            let mut stream = connector.connect(name, socket).await?;
             write_line(&mut stream, request).await?;
             let response = read_line(&mut stream).await?;
             if response.starts_with(ACCEPTED) {

@@ -100,10 +100,11 @@ impl OutboundRequest<'_> {
         self.state.attempts.endpoint = Some(endpoint.index);
         call.tried.push(endpoint.pool.connector.address.clone());
         waiter.wait_for_turn().await;
-        let mut lease = match endpoint.pool.lease(self.reuse, self.share).await {
-            Ok(lease) => lease,
-            Err(error) => return checkout_failure(endpoint, &error),
-        };
+        let mut lease =
+            match endpoint.pool.lease(self.reuse, self.share, self.state.certificate()).await {
+                Ok(lease) => lease,
+                Err(error) => return checkout_failure(endpoint, &error),
+            };
         waiter.release_permit();
         call.propagate(&mut self.headers);
         attempt.start_sending(self.state.progress.clone());

@@ -7,11 +7,13 @@ use std::future::Future;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsFd;
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use synod_mesh::{EdgeLog, MeshEdge};
 use synod_store::{BoxFuture, Revision};
 use synod_sys::clock::now_us;
 use synod_task::Tasks;
@@ -70,6 +72,7 @@ pub struct DataPlaneView {
     on_failed_connection: OnFailedConnection,
     traffic: Mutex<TrafficHistory>,
     tunnels: Mutex<Vec<TunnelStats>>,
+    mesh_edges: Mutex<EdgeLog>,
     on_spans: OnSpans,
     /// Whether a data plane is accepting on the listeners.
     is_serving: watch::Sender<bool>,
@@ -107,6 +110,7 @@ impl DataPlaneView {
                 updated_at: SystemTime::now(),
             }),
             tunnels: Mutex::default(),
+            mesh_edges: Mutex::default(),
             on_spans: Box::new(drop),
             is_serving: watch::Sender::new(false),
             credentials: CredentialPublisher::new(),
@@ -151,6 +155,12 @@ impl DataPlaneView {
     #[must_use]
     pub fn tunnels(&self) -> Vec<TunnelStats> {
         self.tunnels.lock().clone()
+    }
+
+    /// Returns the calls in the mesh that this node has counted since this daemon started.
+    #[must_use]
+    pub fn mesh_edges(&self) -> Vec<MeshEdge> {
+        self.mesh_edges.lock().edges().cloned().collect()
     }
 
     fn record_traffic(&self, services: Vec<RouteStats>) {
@@ -303,6 +313,10 @@ impl DataPlaneView {
                 }
                 self.listeners.lock().insert(name, socket);
             }
+            ToDaemon::MeshEdges(edges) => {
+                let mut log = self.mesh_edges.lock();
+                edges.into_iter().for_each(|edge| log.add(edge));
+            }
             ToDaemon::Progress { routed, applied } => {
                 self.routed.send_replace(Revision::new(routed));
                 self.set_applied(plane_number, Some(Revision::new(applied)));
@@ -419,6 +433,14 @@ impl ControlConnection {
         }
     }
 
+    /// Sends the socket for the shims of meshed instances to a serving data plane of the same build.
+    ///
+    /// # Errors
+    /// Fails if the data plane has exited.
+    pub async fn send_mesh_listener(&self, socket: &UnixListener) -> io::Result<()> {
+        self.sender.send(&ToPlane::MeshListener, Some(socket.as_fd())).await
+    }
+
     /// Receives the listeners of a running data plane. Closes all other copies, on which
     /// connections would wait forever.
     ///
@@ -507,7 +529,7 @@ impl ControlConnection {
                         ToDaemon::DaemonListener | ToDaemon::Listener { .. } => {
                             drop(self.receiver.take_descriptor());
                         }
-                        traffic @ ToDaemon::Traffic { .. } => {
+                        traffic @ (ToDaemon::MeshEdges(_) | ToDaemon::Traffic { .. }) => {
                             let _ =
                                 view.handle_message(self.plane_number, traffic, &mut self.receiver);
                         }
@@ -665,6 +687,7 @@ os.kill(os.getpid(), signal.SIGSTOP)
             trusted_proxies: String::new(),
             public_listeners: Vec::new(),
             tunnel: None,
+            caller_key: crate::CallerKey::default(),
         };
         let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
         let error = control.start(setup, &view).await.expect_err("start should time out");

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use synod_mesh::MeshEdge;
 
-use crate::{RejectedObject, RequestSpan, RouteStats, TunnelSetup, TunnelStats};
+use crate::{CallerKey, RejectedObject, RequestSpan, RouteStats, TunnelSetup, TunnelStats};
 
 /// A data plane's startup configuration. The daemon replaces a data plane whose setup differs from
 /// the desired one.
@@ -28,6 +29,8 @@ pub struct DataPlaneSetup {
     pub public_listeners: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<TunnelSetup>,
+    #[serde(default)]
+    pub caller_key: CallerKey,
 }
 
 /// A command from the daemon.
@@ -45,6 +48,8 @@ pub(super) enum ToPlane {
     KeepDaemonListener,
     /// Take over the attached listener.
     Listener { name: String },
+    /// Accept the shims of meshed instances on the attached socket.
+    MeshListener,
     /// Report traffic about once per second. Sent only if [`ToDaemon::Hello`] announced support.
     Observe,
     /// Respond with `Pong`. Sent only to a data plane of the same build.
@@ -92,6 +97,8 @@ pub(super) enum ToDaemon {
         name: String,
         speaks_http: bool,
     },
+    /// The calls in the mesh since the last report. Sent only if there were any.
+    MeshEdges(Vec<MeshEdge>),
     Pong,
     /// The routed and applied store revisions.
     Progress {

@@ -335,6 +335,12 @@ impl DataPlane {
                 Ok(Some(ToPlane::Listener { name })) => {
                     inherited.insert(name, TcpListener::from(receiver.take_descriptor()?));
                 }
+                Ok(Some(ToPlane::MeshListener)) => {
+                    let socket = receiver.take_descriptor()?.into();
+                    if let Some(serving) = &self.serving {
+                        serving.gateway.accept_shims(socket)?;
+                    }
+                }
                 Ok(Some(ToPlane::Start(setup))) => {
                     let Some(feed) = first_feed.take() else { return Ok(false) };
                     let start = self.start_gateway(setup, std::mem::take(&mut inherited), feed);
@@ -385,6 +391,7 @@ impl DataPlane {
         options.proxy.public_listeners =
             setup.public_listeners.join(",").parse().unwrap_or_default();
         options.proxy.credentials = credentials;
+        options.proxy.caller_key = setup.caller_key.clone();
         if let Some(tunnel) = &setup.tunnel {
             options.proxy.tunnels = Some(Arc::new(NodeTunnels::new(tunnel, self.tasks.child())?));
         }
@@ -439,6 +446,9 @@ async fn tick(traffic_ticks: &mut Option<Interval>) {
 async fn send_traffic(sender: &ControlSender, gateway: &Gateway) -> io::Result<()> {
     if let Some(stats) = gateway.tunnel_stats() {
         sender.send(&ToDaemon::Tunnels(stats), None).await?;
+    }
+    for batch in gateway.take_mesh_edges().chunks(SERVICES_PER_MESSAGE) {
+        sender.send(&ToDaemon::MeshEdges(batch.to_vec()), None).await?;
     }
     let (services, spans) = gateway.take_traffic();
     for batch in services.chunks(SERVICES_PER_MESSAGE) {

@@ -13,13 +13,20 @@ impl ConfigCompiler<'_> {
     pub(super) fn internal_hosts(&self) -> BTreeMap<String, String> {
         // Old Pods still call a service here after it has lost its policies. Names with hyphens can
         // collide, and then the service with policies owns the Service, so it comes last.
-        let mut keys: Vec<_> = self.addresses.iter().collect();
+        let mut keys: Vec<_> = self.addresses.iter().filter(|key| !self.is_enforced(key)).collect();
         keys.sort_by_key(|key| self.has_policies(key));
         let host = |key: &AddressKey| match key {
             AddressKey::Route { app, route } => route_service(app, route),
             AddressKey::Service { service, port, .. } => gateway_service(service, port),
         };
         keys.into_iter().map(|key| (host(key), key.to_string())).collect()
+    }
+
+    /// A call through a gateway would reach a meshed service with the gateway's identity.
+    fn is_enforced(&self, key: &AddressKey) -> bool {
+        let AddressKey::Service { app, .. } = key else { return false };
+        let mesh = self.mirror.apps().get(app).and_then(|record| record.app.mesh.as_ref());
+        mesh.is_some_and(|mesh| mesh.mode == synod_spec::MeshMode::Enforce)
     }
 
     fn has_policies(&self, key: &AddressKey) -> bool {

@@ -108,7 +108,7 @@ impl StoreMirror {
         located
     }
 
-    fn node_of(&self, instance: &Instance) -> Option<&NodeRecord> {
+    pub(super) fn node_of(&self, instance: &Instance) -> Option<&NodeRecord> {
         self.node_records.get(instance.node.as_ref()?)
     }
 
@@ -184,7 +184,7 @@ impl StoreMirror {
     }
 }
 
-fn priority(own: &NodeRecord, node: &NodeRecord, is_live: bool) -> EndpointPriority {
+pub(super) fn priority(own: &NodeRecord, node: &NodeRecord, is_live: bool) -> EndpointPriority {
     match (is_live, own.zone() == node.zone()) {
         (false, _) => EndpointPriority::Expired,
         (true, false) => EndpointPriority::OtherZone,
