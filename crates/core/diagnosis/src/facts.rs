@@ -133,6 +133,8 @@ pub struct GatewayResponse {
     pub detail: Option<String>,
     /// The service that the request was routed to, as `app/service`.
     pub service: Option<String>,
+    /// The declared route that matches the request.
+    pub route: Option<String>,
     /// The redirect targets, in order.
     pub redirects: Vec<String>,
     /// The service's output during the request.

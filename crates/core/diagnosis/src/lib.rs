@@ -8,6 +8,8 @@
 //!
 //! Descriptions of waits, exits and probe failures come from `core/placement` and the agent, and
 //! are quoted unchanged.
+//!
+//! A [`RuleReview`] finds the rules that the calls in a mesh lack.
 
 mod address;
 mod cause;
@@ -17,6 +19,7 @@ mod facts;
 mod latency;
 mod later_work;
 mod line_kind;
+mod mesh;
 mod output;
 mod placement;
 mod pods;
@@ -38,8 +41,9 @@ pub use facts::{
 };
 pub use later_work::{diagnose_trace_and_later_work, diagnose_work_item};
 pub use line_kind::is_status_report;
+pub use mesh::{RuleReview, RuleSuggestion, SuggestedList, deciding_app};
 pub use output::{explain_line, matches_rule, taken_port};
-pub use response::diagnose_response;
+pub use response::{MESH_DENIED, diagnose_response};
 pub use rules::UNKNOWN;
 pub use trace::{
     RequestSpan, RequestTrace, SLOW_MS, SpanException, SpanRole, TraceLogLine, WorkItem,

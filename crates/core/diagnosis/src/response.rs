@@ -6,6 +6,9 @@ use crate::{
     Cause, GatewayResponse, Reason, SLOW_MS, ServiceFacts, SystemFacts, diagnose_services,
 };
 
+/// The rule of a finding about a call that the mesh denied.
+pub const MESH_DENIED: &str = "mesh-denied";
+
 /// Returns the causes of a failed or slow response, or nothing if the response is fine.
 #[must_use]
 pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec<Cause> {
@@ -22,6 +25,9 @@ pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec
     };
     let detail = detail.as_deref().unwrap_or(cause);
     let first_reason = Reason::new(format!("gateway error: {detail}"), format!("curl -i '{url}'"));
+    if cause == "mesh_denied" {
+        return vec![response.diagnose_mesh_denial(detail)];
+    }
     if cause == "no_route" {
         let remedy = "use a URL that `synod ps` lists, or add a `[route.NAME]` with this host and path \
              and run `synod up`";
@@ -124,6 +130,26 @@ impl GatewayResponse {
         let remedy = "make the service serve one of these URLs without a redirect; if a proxy in front of \
              Synod terminates TLS, the service must trust its `x-forwarded-proto`";
         Some(self.new_cause(rule, problem, reasons(), remedy))
+    }
+
+    fn diagnose_mesh_denial(&self, detail: &str) -> Cause {
+        let (app, service) = self.target().unwrap_or(("APP", "SERVICE"));
+        let rules = format!("synod mesh rules {app}");
+        let (caller, remedy) = match &self.route {
+            Some(route) => (
+                format!("the request reaches {service} as the caller route.{route}"),
+                format!("add a rule for route.{route} to the list of {service} in `[allow]`"),
+            ),
+            None => (
+                "without a route, the caller is a process outside the mesh".to_owned(),
+                format!(
+                    "call {service} through a `[route.NAME]`, or list \"node.*\" beside its other \
+                     callers in `[allow]`"
+                ),
+            ),
+        };
+        let problem = format!("{} gets 403: {detail}", self.url);
+        self.new_cause(MESH_DENIED, problem, vec![Reason::new(caller, rules)], &remedy)
     }
 
     /// Diagnoses a successful but slow response.
