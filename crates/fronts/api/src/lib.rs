@@ -16,6 +16,7 @@ mod daemon;
 mod events;
 mod health;
 mod join;
+mod mesh;
 mod node_checks;
 mod nodes;
 mod problem;
@@ -52,6 +53,9 @@ pub use events::{
 };
 pub use health::{CertificateExpiry, CheckedMember, ClusterHealth, DiskSpace, MemberHealthReport};
 pub use join::{JoinTokenBody, JoinTokenResponse};
+pub use mesh::{
+    MeshCalls, MeshReport, MeshReportMode, MeshSuggestion, MeshTargetRules, MeshVerdict,
+};
 pub use node_checks::{BlockedPort, MissingNodes, NodeCheckParams, NodeChecks, NodeFacts};
 pub use nodes::{DataChange, DataSlotList, DataTargetParams, NodeList, NodeRemovalParams};
 pub use problem::ProblemDocument;

@@ -1,6 +1,6 @@
 //! Shared state of the admin API's handlers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use synod_agent::{EnvironmentStore, SuppliedEnvironment, UsageReader};
@@ -11,6 +11,7 @@ use synod_deploy::Deployer;
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
+use synod_mesh::MeshEdge;
 use synod_proxy::TrafficTotals;
 use synod_registry::{AddressStore, Registry};
 use synod_rest::{Problem, ProblemKind};
@@ -97,7 +98,10 @@ struct AdminState {
     /// runs.
     is_exiting: RwLock<bool>,
     service_metrics: Mutex<ServiceMetrics>,
+    mesh_edges: OnceLock<MeshEdgesFn>,
 }
+
+type MeshEdgesFn = Box<dyn Fn() -> Vec<MeshEdge> + Send + Sync>;
 
 impl AdminApi {
     /// Creates the API. Listeners and connections run in `tasks`. Cancelling `tasks` stops
@@ -112,10 +116,19 @@ impl AdminApi {
             deps.deployer.configs().clone(),
             tasks.clone(),
         );
-        let (shutdown, is_exiting, service_metrics) = Default::default();
-        Self {
-            state: Arc::new(AdminState { deps, tasks, app, shutdown, is_exiting, service_metrics }),
-        }
+        let (shutdown, is_exiting, service_metrics, mesh_edges) = Default::default();
+        let state =
+            AdminState { deps, tasks, app, shutdown, is_exiting, service_metrics, mesh_edges };
+        Self { state: Arc::new(state) }
+    }
+
+    /// Sets the source of this machine's mesh calls, once. A cluster's server does not use it.
+    pub fn observe_mesh(&self, edges: impl Fn() -> Vec<MeshEdge> + Send + Sync + 'static) {
+        self.state.mesh_edges.get_or_init(|| Box::new(edges));
+    }
+
+    pub(crate) fn local_mesh_edges(&self) -> Option<Vec<MeshEdge>> {
+        self.state.mesh_edges.get().map(|edges| edges())
     }
 
     /// Waits until a client requests shutdown. Cancel safe.

@@ -29,6 +29,7 @@ mod health;
 mod join;
 mod kubernetes;
 mod logs;
+mod mesh;
 mod metrics;
 #[cfg(test)]
 mod openapi;

@@ -30,6 +30,7 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     work::write(&mut page, &api, &usage).await;
     releases::write(&mut page, &api, &usage).await;
     crate::certificates::write_metrics(&mut page, &api).await;
+    crate::mesh::write_metrics(&mut page, &api).await;
     write_store(&mut page, &api).await?;
     write_disk(&mut page, &api);
     if let Some(view) = &api.deps().cluster_view {

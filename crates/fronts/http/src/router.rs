@@ -5,7 +5,7 @@ use synod_rest::{AccessPolicy, guarded, routes};
 
 use crate::api::AdminApi;
 use crate::{
-    apps, certificates, config, explain, health, join, kubernetes, logs, metrics, pending,
+    apps, certificates, config, explain, health, join, kubernetes, logs, mesh, metrics, pending,
     projections, quota, releases, rollback, secrets, services, targets, traces, usage,
 };
 
@@ -70,6 +70,8 @@ routes! {
         show_pending_work: get "/v1/apps/{app}/pending" => pending::show;
         /// Show how much of its quota an app uses
         show_quota: get "/v1/apps/{app}/quota" => quota::show;
+        /// Show an app's mesh rules, and the calls to and from it
+        show_mesh: get "/v1/apps/{app}/mesh" => mesh::show;
         /// Stream the output of an app's instances
         read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_logs::LogLine>();
         /// Replace the instances of every service

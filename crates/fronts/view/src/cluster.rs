@@ -1,6 +1,7 @@
 //! Sends a server's requests to all nodes.
 
 pub(crate) mod counters;
+pub(crate) mod mesh;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tower_service::Service;
 
 use self::counters::CounterLedger;
+use self::mesh::EdgeLedger;
 use crate::LocalNode;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,6 +48,7 @@ pub trait PodSource: ClusterLogs {
 pub struct ClusterView {
     pub(crate) local: LocalNode,
     pub(crate) ledger: Arc<tokio::sync::Mutex<CounterLedger>>,
+    edge_ledger: Arc<tokio::sync::Mutex<EdgeLedger>>,
     pub(crate) pods: Option<Arc<dyn PodSource>>,
     local_routes: Router,
     /// The ids of the nodes that are skipped, so that they do not delay every request.
@@ -65,6 +68,7 @@ impl ClusterView {
             local,
             pods,
             ledger: Arc::default(),
+            edge_ledger: Arc::default(),
             silent: Arc::default(),
         }
     }

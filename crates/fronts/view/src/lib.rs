@@ -10,15 +10,18 @@ mod cluster;
 mod exec;
 mod local;
 mod logs;
+mod mesh_report;
 mod pods;
 mod routes;
 
 pub use cluster::counters::ClusterCounters;
+pub use cluster::mesh::ObservedEdges;
 pub use cluster::{ClusterView, NodeResponses, PodSource};
 pub use exec::{
     EXEC_PROTOCOL, ExecFrame, ExecStart, ExecTarget, INPUT_WINDOW, describe_spawn_error,
 };
 pub use local::LocalNode;
+pub use mesh_report::mesh_report;
 pub use pods::PodView;
 
 use synod_rest::{Problem, ProblemKind};

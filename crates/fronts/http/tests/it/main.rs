@@ -6,6 +6,7 @@ mod cluster;
 mod events;
 mod fixture;
 mod logs;
+mod mesh;
 mod metrics;
 mod openapi;
 mod released;

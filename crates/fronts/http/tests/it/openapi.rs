@@ -137,6 +137,7 @@ async fn apps(checker: &mut ContractChecker<'_>) {
     checker.call("GET /apps/bank", 200).await;
     checker.call("GET /apps/bank/pending", 200).await;
     checker.call("GET /apps/bank/quota", 200).await;
+    checker.call("GET /apps/bank/mesh", 200).await;
     checker.call("POST /apps/bank/projections/list/abort", 200).await;
     checker.call("POST /apps/bank/projections/list/prune", 200).await;
     checker.send("POST /apps/bank/services/list/restart", json!({ "builds": {} }), 202).await;

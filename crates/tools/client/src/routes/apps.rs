@@ -6,8 +6,9 @@ use anyhow::Result;
 use http::Method;
 use serde_json::Value;
 use synod_api::{
-    AppliedManifest, ApplyRequest, ExplainRequest, PendingWork, QuotaUsage, RestartBody,
-    RouteExplanation, ServiceParams, ServiceUrls, UsageParams, UsageSnapshot, VolumeList,
+    AppliedManifest, ApplyRequest, ExplainRequest, MeshReport, PendingWork, QuotaUsage,
+    RestartBody, RouteExplanation, ServiceParams, ServiceUrls, UsageParams, UsageSnapshot,
+    VolumeList,
 };
 use synod_jobs::{AppOverview, AppStatus, ApplyPlan};
 
@@ -91,6 +92,10 @@ impl<'a> AppClient<'a> {
 
     pub fn show_pending_work(self) -> ResponseFuture<'a, PendingWork> {
         self.client.fetch(self.path("/pending"))
+    }
+
+    pub fn show_mesh(self) -> ResponseFuture<'a, MeshReport> {
+        self.client.fetch(self.path("/mesh"))
     }
 
     pub fn show_quota(self) -> ResponseFuture<'a, QuotaUsage> {
