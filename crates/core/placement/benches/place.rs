@@ -36,6 +36,7 @@ fn place(bencher: Bencher<'_, '_>, instances: usize) {
             ..Placement::default()
         },
         reservation: Reservation { cpu_millis: 500, memory: 1 << 30, ports: Vec::new() },
+        is_meshed: false,
     };
     let empty = || Cluster::new((0..NODES).map(node).collect());
     bencher.counter(ItemsCount::new(PLACEMENTS)).with_inputs(empty).bench_local_refs(|cluster| {

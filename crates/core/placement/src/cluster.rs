@@ -34,6 +34,7 @@ pub struct ClusterNode {
     /// `None` while the node is absent.
     pub architecture: Option<String>,
     pub capacity: Capacity,
+    pub lacks_mesh_support: bool,
 }
 
 /// The instances on a node that have not exited.

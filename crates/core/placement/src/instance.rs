@@ -114,7 +114,8 @@ pub struct InstanceStatus {
     pub failed_bindings: Bindings,
     /// Whether `ports` are in the instance's own network namespace instead of the host's.
     pub has_private_ports: bool,
-    /// The address of the instance on its node, once it is known. Set only in a cluster.
+    /// The address of the instance on its node, once it is known. Set in a cluster, and for a private
+    /// network.
     pub address: Option<IpAddr>,
     /// One-line messages that name the limits that are not enforced, the reason and the remedy.
     pub unenforced_limits: Vec<String>,

@@ -26,6 +26,8 @@ impl Node {
     pub const VERSION: &str = "version";
     /// The attribute with the newest job format that the node reads.
     pub const JOB_FORMAT: &str = "job_format";
+    /// The attribute with the reason why the node cannot run meshed instances. Absent if it can.
+    pub const MESH_UNSUPPORTED: &str = "mesh_unsupported";
 
     /// Returns a numeric attribute.
     #[must_use]

@@ -28,6 +28,11 @@ pub trait CallerEnvironment: Send + Sync {
         false
     }
 
+    /// Returns the reason why the node that receives the request cannot run meshed instances.
+    fn missing_mesh_support(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
+    }
+
     /// Saves the environment durably, so that jobs can refer to it. Idempotent.
     ///
     /// # Errors

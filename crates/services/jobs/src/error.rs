@@ -1,5 +1,6 @@
 //! The errors of operations on apps.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -73,6 +74,20 @@ pub enum ApplyError {
          `synod up` on that node, or stop the service there, copy its data and run `synod up --force`"
     )]
     DataOnOtherNode { app: String, service: String, node: String },
+    /// Nodes that could get instances of a meshed app cannot run them.
+    #[error(
+        "app `{app}` has `mesh`, which {}. Nothing was changed; `synod doctor --containers` checks a \
+         machine{}",
+        Vec::from_iter(reasons.iter().map(|(node, why)| format!("node {node} cannot enforce: {why}")))
+            .join("; and "),
+        if *is_cluster { ", and `synod node cordon` or `place.require` keeps instances off it" } else { "" }
+    )]
+    MeshUnsupported {
+        app: String,
+        /// The reason and the remedy, by node.
+        reasons: BTreeMap<String, String>,
+        is_cluster: bool,
+    },
     /// A running daemon would stop on every node.
     #[error(
         "no node matches `{}`, so daemon `{service}` would stop everywhere; nothing was changed. Correct \

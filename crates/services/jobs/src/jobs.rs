@@ -27,6 +27,7 @@ pub use prepare::{JobValues, PreparedApply, RunningApps};
 
 mod daemons;
 mod diff;
+mod mesh_support;
 mod node_formats;
 mod prepare;
 mod rebuild;

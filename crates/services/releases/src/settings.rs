@@ -8,7 +8,8 @@ use serde_json::Value;
 use synod_jobs::AppRecord;
 use synod_jobs::format::HasRepr;
 use synod_spec::{
-    App, ConfigSource, Container, ImageSource, MountSource, Template, TemplateSegment,
+    App, ConfigSource, Container, ImageSource, Mesh, MeshMode, MountSource, Template,
+    TemplateSegment,
 };
 use synod_text::format_size;
 
@@ -72,6 +73,7 @@ impl AppSettings {
                 fields.retain(|key, _| matches!(key.as_str(), "external" | "ports" | "resilience"));
             }
             ungroup(json, &["container", "resilience"]);
+            json["meshed"] = Value::Null;
             if let Some(container) = &service.container {
                 settings.add_container(&path, container, json);
             }
@@ -92,6 +94,7 @@ impl AppSettings {
                 settings.add_fingerprint(format!("{path}.program"), hash);
             }
         }
+        manifest.mesh.iter().for_each(|mesh| settings.add_mesh(mesh));
         for name in manifest.routes.keys() {
             settings.add_route(name, app["routes"][name].take());
         }
@@ -115,6 +118,19 @@ impl AppSettings {
             settings.add(path, &app[field]);
         }
         settings
+    }
+
+    fn add_mesh(&mut self, mesh: &Mesh) {
+        fn list(rules: &[impl ToString]) -> Value {
+            format!("{:?}", Vec::from_iter(rules.iter().map(ToString::to_string))).into()
+        }
+        self.add("mesh", &if mesh.mode == MeshMode::Audit { "audit" } else { "true" }.into());
+        for (target, rules) in &mesh.allow {
+            self.add(&format!("allow.{target}"), &list(rules));
+        }
+        for (service, rules) in &mesh.egress {
+            self.add(&format!("service.{service}.egress"), &list(rules));
+        }
     }
 
     /// Adds the variables that a service takes from the shell of `synod up`, and from files.

@@ -88,5 +88,5 @@ fn joint_demand(job: &Job, members: &[&Job]) -> Demand {
         memory: sum.memory.max(largest.memory),
         ports: sum.ports,
     };
-    Demand { place, reservation }
+    Demand { place, reservation, is_meshed: job.spec.is_meshed() }
 }

@@ -17,12 +17,14 @@ use crate::Reservation;
 pub struct Demand {
     pub place: Placement,
     pub reservation: Reservation,
+    pub is_meshed: bool,
 }
 
 impl Demand {
     #[must_use]
     pub fn of(service: &Service) -> Self {
-        Self { place: service.place.clone(), reservation: Reservation::of(service) }
+        let (place, reservation) = (service.place.clone(), Reservation::of(service));
+        Self { place, reservation, is_meshed: service.is_meshed() }
     }
 }
 
@@ -36,6 +38,7 @@ pub enum Rejection<'a> {
     Label(&'a str),
     Draining,
     Cordoned,
+    NoMeshSupport,
     Port(u16),
     Memory,
     Cpu,
@@ -50,6 +53,7 @@ impl fmt::Display for Rejection<'_> {
             Self::Label(condition) => write!(f, "not matching `{condition}`"),
             Self::Draining => f.write_str("draining"),
             Self::Cordoned => f.write_str("cordoned"),
+            Self::NoMeshSupport => f.write_str("unable to run meshed instances"),
             Self::Port(number) => write!(f, "already using port {number}"),
             Self::Memory => f.write_str("short of memory"),
             Self::Cpu => f.write_str("short of CPU"),
@@ -186,7 +190,9 @@ impl<'a> Placer<'a> {
                 || kept.ports.contains(port)
                 || added > 0 && own.ports.contains(port)
         };
-        if let Some(port) = wanted.ports.iter().find(is_taken) {
+        if self.service.is_meshed && self.cluster.nodes[index].lacks_mesh_support {
+            Some(Rejection::NoMeshSupport)
+        } else if let Some(port) = wanted.ports.iter().find(is_taken) {
             Some(Rejection::Port(*port))
         } else if wanted.memory > free(capacity.memory, used.memory, kept.memory, own.memory) {
             Some(Rejection::Memory)

@@ -119,7 +119,9 @@ impl From<ApplyError> for Problem {
             ApplyError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
             ApplyError::DataOnOtherNode { .. } => Self::new(ProblemKind::AppOnOtherNode, detail),
             ApplyError::NoMatchingNode { .. } => Self::new(ProblemKind::InvalidBody, detail),
-            ApplyError::OutdatedNodes { .. } => Self::new(ProblemKind::Unsupported, detail),
+            ApplyError::MeshUnsupported { .. } | ApplyError::OutdatedNodes { .. } => {
+                Self::new(ProblemKind::Unsupported, detail)
+            }
             ApplyError::PathConflict { .. } => Self::new(ProblemKind::AppNameTaken, detail),
             ApplyError::Store(error) => error.into(),
             ApplyError::TakenDown { .. } => Self::new(ProblemKind::AppBeingRemoved, detail),

@@ -194,6 +194,8 @@ fn cluster_node(
         labels: record.map(|record| record.labels.clone()).unwrap_or_default(),
         architecture: report.and_then(|node| node.attributes.get(Node::ARCHITECTURE).cloned()),
         capacity: capacity.unwrap_or_default(),
+        lacks_mesh_support: report
+            .is_some_and(|it| it.attributes.contains_key(Node::MESH_UNSUPPORTED)),
     }
 }
 

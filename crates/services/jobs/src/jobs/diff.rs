@@ -19,6 +19,7 @@ use crate::{AppRecord, AppState, ApplyError, ApplyParams, CallerEnvironment, Sou
 
 mod access;
 mod events;
+mod mesh;
 mod route;
 
 /// The writes that apply a manifest, and the plan that describes them to the user.
@@ -75,6 +76,8 @@ impl AppDiff {
         diff.diff_services(apply, values, snapshot, caller, target)?;
         diff.diff_routes(apply, old);
         diff.plan.notes.extend(access::notes(old.map(|old| &old.app), &apply.app));
+        old.inspect(|old| mesh::add_changes(&mut diff.plan, &old.app, &apply.app));
+        diff.plan.notes.extend(mesh::closed_urls_note(&apply.app).filter(|_| !apply.on_save));
         // Write the record even if only jobs change, because concurrent writers detect new jobs by
         // its revision.
         if old != Some(&diff.record) || !diff.jobs.is_empty() {

@@ -61,6 +61,7 @@ impl Jobs {
         let AppDiff { plan, record, jobs, instances } =
             AppDiff::new(apply, values, &snapshot, self.caller.as_deref(), self.node.as_deref())?;
         daemons::check_requirements(&*self.store, &snapshot.state, &jobs).await?;
+        self.check_mesh_support(&snapshot.state, &jobs).await?;
         let old = snapshot.state.record.as_ref().map(|old| &*old.value);
         let mut change = AppTxn::new(&apply.app.name, &snapshot);
         if old != Some(&record) {

@@ -179,6 +179,25 @@ async fn refuses_an_app_that_a_node_cannot_read() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn meshed_app_avoids_a_node_that_cannot_run_it() {
+    let container = Some(Box::new(Container { meshed: true, ..Container::default() }));
+    let web = Service { container, ..sized("web", 2, 1) };
+    let mut sim = running("a", &[requiring(web.clone(), "zone=b")]).await;
+    sim.join("bare", 'b').await;
+    sim.machine("bare").report.attributes.insert(Node::MESH_UNSUPPORTED.into(), "no crun".into());
+    sim.run(2).await;
+    assert!(sim.reason("web").await.ends_with("1 unable to run meshed instances"));
+
+    let error = sim.cluster.jobs.plan(&app(APP, [web.clone()])).await.unwrap_err().to_string();
+    assert!(error.contains("node bare cannot enforce: no crun"), "{error}");
+    sim.apply(&[requiring(web.clone(), "zone=a")]).await;
+    sim.edit_node("bare", |node| node.scheduling = Scheduling::Cordoned).await;
+    sim.apply(&[web]).await;
+    sim.run(5).await;
+    assert_eq!(sim.nodes_of("web"), ["n0", "n0"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn places_five_thousand_instances_evenly() {
     let sim = Simulation::start(&"abcd".repeat(25)).await;
     let services = (0..10).map(|n| Service { instances: 500, ..service(&format!("s{n}")) });
