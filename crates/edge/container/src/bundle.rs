@@ -17,7 +17,7 @@ use synod_sys::user_namespace;
 
 use crate::rootfs::{self, ImageRoot};
 use crate::spec::{ContainerMount, ContainerNetwork, ContainerRoot, ContainerSpec, MountKind};
-use crate::{BUNDLE_DIRECTORY, cannot, init, mounts, volume};
+use crate::{BUNDLE_DIRECTORY, HIDDEN_DIRECTORIES, cannot, init, mounts, volume};
 
 /// The kernel's default for `fs.nr_open`.
 const OPEN_FILES_MAX: u64 = 1 << 20;
@@ -64,6 +64,11 @@ pub(crate) fn prepare(
         fs::set_permissions(&path, Permissions::from_mode(mode)).map(|()| path)
     };
     bundle.mounts.push(BundleMount::bind(&write("init", init::PROGRAM, 0o555)?, init::PATH, "ro"));
+    if let ContainerRoot::Sandbox { allowed_sockets: Some(paths), .. } = &spec.root {
+        let lines = String::from_iter(paths.iter().map(|path| format!("{}\n", path.display())));
+        let list = write("sockets", lines.as_bytes(), 0o444)?;
+        bundle.mounts.push(BundleMount::bind(&list, init::SOCKETS_PATH, "ro"));
+    }
     for (name, text) in network_files(spec) {
         let target = Path::new("/etc").join(name);
         // The host's file may be missing, or a link into the hidden `/run`.
@@ -117,7 +122,7 @@ fn prepare_root(
                 ..Bundle::default()
             })
         }
-        ContainerRoot::Sandbox { hidden } => {
+        ContainerRoot::Sandbox { hidden, .. } => {
             let mounts = hiding_mounts(hidden);
             check_sandbox_targets(&spec.mounts, &mounts)?;
             rootfs::mount_host(instance)?;
@@ -158,9 +163,9 @@ fn prepare_volumes(
 
 /// Returns the empty file systems that cover directories in a sandbox.
 fn hiding_mounts(hidden: &[PathBuf]) -> Vec<BundleMount> {
-    let private = hidden.iter().cloned().chain(["/home", "/root", "/run"].map(PathBuf::from));
-    let temporary = ["/tmp", "/var/tmp"].map(|path| (path.into(), "1777"));
-    let mounts = private.map(|path| (path, "755")).chain(temporary).filter_map(|(path, mode)| {
+    let private = hidden.iter().map(|path| (path.as_path(), "755"));
+    let standard = HIDDEN_DIRECTORIES.map(|(path, mode)| (Path::new(path), mode));
+    let mounts = private.chain(standard).filter_map(|(path, mode)| {
         let path = path.canonicalize().ok().filter(|it| it.is_dir() && it.parent().is_some())?;
         Some(BundleMount::new("tmpfs", path, &format!("nosuid,nodev,mode={mode}")))
     });

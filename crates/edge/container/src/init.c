@@ -5,12 +5,17 @@
 // Descriptor 3 is a socket to Synod, whose protocol init.rs describes.
 
 #include <errno.h>
+#include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
 #include <sys/syscall.h>
 
 enum { CONTROL = 3, PATH_BYTES = 4096 };
 enum { SET_FD = 2, CLOSE_ON_EXEC = 1, SET_DEATH_SIGNAL = 1, NO_HANG = 1, UNTIL_EXEC = 0x4000 };
+enum { WORKING_DIRECTORY = -100, PATH_ONLY = 0x200000 };
+// Landlock's system calls and constants, which older headers lack.
+enum { CREATE_RULESET = 444, ADD_RULE = 445, RESTRICT_SELF = 446 };
+enum { GET_VERSION = 1, PATH_BENEATH = 1, REFER = 1 << 13, RESOLVE_UNIX = 1 << 16, UNIX_ABI = 9 };
 
 // Makes a system call. Returns a negative errno on failure.
 long system_call(long number, long a, long b, long c, long d);
@@ -72,6 +77,62 @@ static _Noreturn void execute(char **args, char **environment) {
     fail(error);
 }
 
+static long open_file(const char *path, int flags) {
+    return call(openat, WORKING_DIRECTORY, path, flags, 0);
+}
+
+static long allow(long ruleset, const char *path, int flags, unsigned long access) {
+    long file = open_file(path, PATH_ONLY | flags);
+    if (file < 0) return file;
+    unsigned long rule[] = {access, file};
+    long result = system_call(ADD_RULE, ruleset, PATH_BENEATH, (long)rule, 0);
+    call(close, file, 0, 0, 0);
+    return result;
+}
+
+// Allows the sockets at the path that follows `fields` other fields in each line. Closes `list`.
+static void allow_listed(long ruleset, long list, int fields, int flags) {
+    char chunk[PATH_BYTES], path[PATH_BYTES], previous = ' ';
+    int field = 0, length = 0;
+    for (long count; (count = call(read, list, chunk, sizeof chunk, 0)) > 0;) {
+        for (char *next = chunk; next < chunk + count; previous = *next++) {
+            field += previous == ' ' && *next != ' ';
+            if (*next != '\n') {
+                if (field > fields && length < PATH_BYTES - 1) path[length++] = *next;
+                continue;
+            }
+            path[length] = 0;
+            // A path that is gone needs no rule.
+            if (length > 0) allow(ruleset, path, flags, RESOLVE_UNIX);
+            field = length = 0;
+            *next = ' ';
+        }
+    }
+    call(close, list, 0, 0, 0);
+}
+
+// Refuses the unix sockets that neither this process nor its descendants create, if the container
+// has a list of exceptions and the kernel can do so.
+static void confine_sockets(void) {
+    long list = open_file("/dev/init.sockets", O_RDONLY);
+    if (list == -ENOENT) return;
+    if (list < 0) fail(list);
+    if (system_call(CREATE_RULESET, 0, 0, GET_VERSION, 0) < UNIX_ABI) {
+        call(close, list, 0, 0, 0);
+        return;
+    }
+    // Any ruleset denies moving a file to another directory, unless it has a rule for that.
+    unsigned long handled = REFER | RESOLVE_UNIX;
+    long ruleset = system_call(CREATE_RULESET, (long)&handled, sizeof handled, 0, 0);
+    long result = ruleset < 0 ? ruleset : allow(ruleset, "/", 0, REFER);
+    allow_listed(ruleset, list, 0, 0);
+    // A probe has its own ruleset, and needs the sockets that the program has bound.
+    allow_listed(ruleset, open_file("/proc/net/unix", O_RDONLY), 7, O_NOFOLLOW);
+    if (result == 0) result = system_call(RESTRICT_SELF, ruleset, 0, 0, 0);
+    if (result < 0) fail(result);
+    call(close, ruleset, 0, 0, 0);
+}
+
 // Returns the wait status of `child`.
 static int supervise(long child, int signals) {
     int status = 0, waits_for_all = 0;
@@ -103,6 +164,7 @@ _Noreturn void start(long *stack) {
     call(fcntl, CONTROL, SET_FD, CLOSE_ON_EXEC, 0);
     send_byte(0);
     if (!receive_byte()) quit(1);
+    confine_sockets();
     if (args[1][0] == 'r') {
         call(prctl, SET_DEATH_SIGNAL, SIGKILL, 0, 0);
         execute(args + 2, environment);

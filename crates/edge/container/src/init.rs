@@ -22,6 +22,9 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg,
 pub(crate) const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/init"));
 /// The path in the container. `/dev` is a tmpfs, so this works with any root.
 pub(crate) const PATH: &str = "/dev/init";
+/// If this file exists, init refuses the unix sockets of other processes. Each line is a path at or
+/// below which they stay reachable.
+pub(crate) const SOCKETS_PATH: &str = "/dev/init.sockets";
 
 /// Returns the arguments that run `command` as the child of init, or else in its place.
 pub(crate) fn wrap(command: &[String], supervises: bool) -> Vec<String> {

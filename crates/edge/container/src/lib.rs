@@ -21,8 +21,10 @@ use std::process::ExitCode;
 
 pub use container::Container;
 pub use exec::exec_command;
-pub use spec::{ContainerMount, ContainerNetwork, ContainerRoot, ContainerSpec, MountKind};
-pub use support::{find_runtime, missing_support};
+pub use spec::{
+    ContainerMount, ContainerNetwork, ContainerRoot, ContainerSpec, HIDDEN_DIRECTORIES, MountKind,
+};
+pub use support::{find_runtime, missing_programs, missing_support};
 
 /// The hidden subcommand that runs [`helper_main`].
 pub const HELPER_COMMAND: &str = "container-helper";
@@ -37,7 +39,7 @@ const BUNDLE_DIRECTORY: &str = "bundle";
 pub fn helper_main() -> ExitCode {
     let args = std::env::args_os().skip(2).map(|arg| arg.to_string_lossy().into_owned());
     match Vec::from_iter(args).as_slice() {
-        [verb] if verb == "check" => support::check_main(),
+        [verb] if verb == "--check" => support::check_main(),
         [verb, shim, command @ ..] if verb == "exec" && !command.is_empty() => {
             exec::main(shim, command)
         }

@@ -6,6 +6,10 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use synod_netns::NetworkSpec;
 
+/// The directories that every sandbox hides, each with the mode of its empty replacement.
+pub const HIDDEN_DIRECTORIES: [(&str, &str); 5] =
+    [("/home", "755"), ("/root", "755"), ("/run", "755"), ("/tmp", "1777"), ("/var/tmp", "1777")];
+
 /// A container's settings, beyond the command and environment of a plain process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
@@ -39,9 +43,12 @@ pub enum ContainerRoot {
     },
     /// The host's root, read-only.
     Sandbox {
-        /// Directories to hide besides `/home`, `/root`, `/run`, `/tmp` and `/var/tmp`. Mounts at
-        /// or below them stay visible.
+        /// Directories to hide besides [`HIDDEN_DIRECTORIES`]. Mounts at or below them stay visible.
         hidden: Vec<PathBuf>,
+        /// If set, the unix sockets of other processes are refused, except at or below these paths.
+        /// An older kernel ignores this.
+        #[serde(default)]
+        allowed_sockets: Option<Vec<PathBuf>>,
     },
 }
 

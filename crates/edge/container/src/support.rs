@@ -27,9 +27,8 @@ pub fn find_runtime() -> io::Result<PathBuf> {
 /// child process, so this executable must serve [`HELPER_COMMAND`].
 #[must_use]
 pub fn missing_support() -> Vec<String> {
-    let programs = [find_program(), synod_netns::find_iptables()].into_iter();
-    let mut missing = Vec::from_iter(programs.filter_map(Result::err).map(|it| it.to_string()));
-    match Command::new("/proc/self/exe").args([HELPER_COMMAND, "check"]).output() {
+    let mut missing = messages([find_program(), synod_netns::find_iptables()]);
+    match Command::new("/proc/self/exe").args([HELPER_COMMAND, "--check"]).output() {
         Ok(output) if output.status.success() => {
             missing.extend(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned));
         }
@@ -37,6 +36,16 @@ pub fn missing_support() -> Vec<String> {
         Err(error) => missing.push(format!("cannot check the kernel: {error}")),
     }
     missing
+}
+
+/// Like [`missing_support`], but only looks for programs and subordinate ids.
+#[must_use]
+pub fn missing_programs() -> Vec<String> {
+    messages([find_runtime(), synod_netns::find_iptables()])
+}
+
+fn messages(programs: [io::Result<PathBuf>; 2]) -> Vec<String> {
+    programs.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect()
 }
 
 /// Prints one line for each kernel feature that does not work.
