@@ -37,6 +37,7 @@ use crate::assignment_record::AssignmentRecord;
 use crate::caller_env::EnvironmentStore;
 use crate::current_process::current_executable;
 use crate::last_start;
+use crate::mesh_support;
 use crate::probe::ProbeRegistry;
 use crate::resolved_service::ProgramSource;
 use crate::token::TokenRegistry;
@@ -188,13 +189,19 @@ impl Agent {
             tasks.spawn(TaskKind::long_running("node-lease"), async move {
                 renewed_lease.keep_alive().await;
             });
+            let is_cluster = options.servers.is_some();
+            let mesh_problem = watch::Sender::new(mesh_support::missing_programs());
             let node = register_node(
                 options.node.clone(),
-                options.servers.is_some(),
+                is_cluster,
+                mesh_problem.subscribe(),
                 lease.clone(),
                 writer.clone(),
             );
             tasks.spawn(TaskKind::long_running("node-record"), node);
+            tasks.spawn(TaskKind::transient("mesh-support"), async move {
+                mesh_support::monitor(&mesh_problem, is_cluster).await;
+            });
             let status_queue = statuses.clone();
             tasks.spawn(TaskKind::long_running("statuses"), async move {
                 status_queue.run(&writer).await;
@@ -479,7 +486,8 @@ impl Agent {
 pub async fn report_liveness(options: AgentOptions) -> Result<(), Error> {
     let lease = Arc::new(grant_lease(&options).await?);
     let writer = AssignmentWatch::open(options.store, &options.node).await?.1.writer();
-    tokio::join!(lease.keep_alive(), register_node(options.node, true, lease.clone(), writer));
+    let node = register_node(options.node, true, watch::channel(None).1, lease.clone(), writer);
+    tokio::join!(lease.keep_alive(), node);
     Ok(())
 }
 
@@ -545,10 +553,12 @@ fn network_id() -> Option<String> {
     Some(format!("{}/{}", synod_sys::process::boot_id()?, namespace.display()))
 }
 
-/// Writes the node's record under its lease, and again whenever the lease is replaced.
+/// Writes the node's record under its lease, and again whenever the lease is replaced or
+/// `mesh_problem` changes.
 async fn register_node(
     name: String,
     is_cluster: bool,
+    mut mesh_problem: watch::Receiver<Option<String>>,
     lease: Arc<NodeLease>,
     writer: StatusWriter,
 ) {
@@ -559,10 +569,13 @@ async fn register_node(
     ]);
     attributes.extend(crate::node_attributes::machine_attributes(is_cluster));
     attributes.extend(network_id().map(|id| (Node::NETWORK.to_owned(), id)));
-    let node = Node { name, eligible: true, capacity: NODE_CAPACITY, attributes };
+    let mut node = Node { name, eligible: true, capacity: NODE_CAPACITY, attributes };
     let mut current = lease.subscribe();
     loop {
         let id = *current.borrow_and_update();
+        node.attributes.remove(Node::MESH_UNSUPPORTED);
+        let problem = mesh_problem.borrow_and_update().clone();
+        node.attributes.extend(problem.map(|it| (Node::MESH_UNSUPPORTED.to_owned(), it)));
         while let Err(error) = writer.write_node(id, &node).await {
             tracing::warn!(%error, node = node.name, "failed to write the node's record");
             tokio::time::sleep(context::STORE_RETRY_DELAY).await;
@@ -570,8 +583,10 @@ async fn register_node(
                 break;
             }
         }
-        if current.changed().await.is_err() {
-            return;
+        tokio::select! {
+            biased;
+            changed = current.changed() => if changed.is_err() { return },
+            Ok(()) = mesh_problem.changed() => {}
         }
     }
 }

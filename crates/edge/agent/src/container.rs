@@ -6,6 +6,11 @@ pub(crate) use synod_spec::{DATA_PATH, FILES_PATH};
 
 const HOSTNAME_BYTES_MAX: usize = 63;
 
+/// Returns whether the service is a plain process that the mesh has moved into a sandbox.
+pub(crate) fn is_meshed_sandbox(service: &Service) -> bool {
+    service.is_meshed() && service.image().is_none()
+}
+
 pub(crate) fn hostname(service: &Service, instance: &str) -> String {
     let chosen = service.container.as_ref().and_then(|container| container.hostname.as_deref());
     // The end of an id is what makes it unique.

@@ -1,20 +1,25 @@
 //! Describes an instance's container to its shim, and creates the directories that it mounts.
 
+mod visible_paths;
+
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use synod_container::{
-    ContainerMount, ContainerNetwork, ContainerRoot, ContainerSpec, MountKind, find_runtime,
+    ContainerMount, ContainerNetwork, ContainerRoot, ContainerSpec, HIDDEN_DIRECTORIES, MountKind,
+    find_runtime,
 };
-use synod_netns::NetworkSpec;
+use synod_netns::{MeshMember, NetworkSpec};
 use synod_spec::{App, Container, Mount, MountSource, NetworkMode, Service, path_on_node};
 
 use crate::assignment_record::AssignmentRecord;
-use crate::container::{DATA_PATH, hostname};
+use crate::container::{DATA_PATH, hostname, is_meshed_sandbox};
 use crate::resolved_service::ResolvedService;
 use crate::start_check::InstanceStartError;
 use crate::values::ValueDirectory;
 use crate::volumes::{AppVolumes, create_private_dir};
+use visible_paths::{SandboxLayout, VisiblePaths};
 
 pub(crate) struct ContainerSpecBuilder<'a> {
     pub(crate) data_dir: &'a Path,
@@ -22,6 +27,8 @@ pub(crate) struct ContainerSpecBuilder<'a> {
     pub(crate) resolved: &'a ResolvedService,
     pub(crate) record: &'a AssignmentRecord,
     pub(crate) files: Option<&'a ValueDirectory>,
+    pub(crate) command: &'a [String],
+    pub(crate) environment: &'a BTreeMap<String, String>,
 }
 
 impl ContainerSpecBuilder<'_> {
@@ -34,6 +41,9 @@ impl ContainerSpecBuilder<'_> {
             let read_only = mount.read_only || matches!(mount.source, MountSource::File(_));
             mounts.retain(|implicit| implicit.target != target);
             mounts.push(ContainerMount { kind, target, read_only });
+        }
+        if is_meshed_sandbox(&self.record.service) {
+            mounts.extend(self.program_mounts(&mounts));
         }
         Ok(ContainerSpec {
             runtime,
@@ -53,7 +63,12 @@ impl ContainerSpecBuilder<'_> {
 
     fn root(&self, container: &Container) -> ContainerRoot {
         let Some((store, image)) = &self.resolved.image else {
-            return ContainerRoot::Sandbox { hidden: self.hidden_directories() };
+            let hidden = self.private_directories().into_iter().chain(daemon_home());
+            let volumes = container.mounts.iter().map(|mount| PathBuf::from(&mount.target));
+            return ContainerRoot::Sandbox {
+                hidden: hidden.filter(|dir| dir.is_dir()).collect(),
+                allowed_sockets: container.meshed.then(|| volumes.collect()),
+            };
         };
         ContainerRoot::Image {
             store: store.clone(),
@@ -65,16 +80,49 @@ impl ContainerSpecBuilder<'_> {
         }
     }
 
-    fn hidden_directories(&self) -> Vec<PathBuf> {
+    /// Returns Synod's directory and the `data` of the other services.
+    fn private_directories(&self) -> Vec<PathBuf> {
         let own_data = self.own_data();
         let data = self.app.services.values().flat_map(Service::directories);
         let data = data.map(|dir| path_on_node(&dir, self.data_dir));
         let others: Vec<PathBuf> = data.filter(|dir| Some(dir) != own_data.as_ref()).collect();
         // A directory that its service creates later could not be hidden any more.
         others.iter().for_each(|dir| drop(create_private_dir(dir)));
-        let home = std::env::home_dir().filter(|home| home.parent().is_some());
-        let hidden = others.into_iter().chain(home).chain([self.data_dir.to_owned()]);
-        hidden.filter(|dir| dir.is_dir()).collect()
+        let rebuilt = others.iter().filter(|_| self.record.service.is_meshed());
+        let rebuilt = rebuilt.flat_map(|dir| numbered_siblings(dir));
+        let rebuilt = rebuilt.filter(|dir| Some(dir) != own_data.as_ref());
+        others.iter().cloned().chain(rebuilt).chain([self.data_dir.to_owned()]).collect()
+    }
+
+    /// Returns the mounts of an empty `$HOME`, and of the hidden files that the program needs.
+    fn program_mounts(&self, others: &[ContainerMount]) -> Vec<ContainerMount> {
+        let service = &self.record.service;
+        let mut paths = VisiblePaths::new(&service.dir, self.environment);
+        if let Some(project) = self.app.path.parent().filter(|_| service.artifact.is_none()) {
+            paths.add_project(project);
+        }
+        service.watch.iter().for_each(|path| paths.add(path));
+        let values = service.env.keys().filter_map(|name| self.environment.get(name));
+        self.command.iter().chain(values).for_each(|text| paths.add_named(text));
+
+        let canonical = |path: PathBuf| path.canonicalize().unwrap_or(path);
+        let covered = HIDDEN_DIRECTORIES.map(|(path, _)| PathBuf::from(path));
+        let mut layout = SandboxLayout {
+            covered: covered.into_iter().chain(daemon_home()).map(canonical).collect(),
+            private: self.private_directories().into_iter().map(canonical).collect(),
+            mounted: others.iter().map(|mount| canonical(mount.target.clone())).collect(),
+        };
+        let home = paths.home().map(|home| canonical(home.into())).filter(|it| layout.can_show(it));
+        layout.covered.extend(home.clone());
+        // A mount would bypass the permissions of the directories above it.
+        let user = self.resolved.credentials();
+        let mut mounts = paths.into_mounts(layout, |path| {
+            let directory = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
+            user.is_none_or(|user| user.first_inaccessible(directory).is_none())
+        });
+        let kind = MountKind::Tmpfs { size: None };
+        mounts.extend(home.map(|target| ContainerMount { kind, target, read_only: false }));
+        mounts
     }
 
     fn own_data(&self) -> Option<PathBuf> {
@@ -95,6 +143,10 @@ impl ContainerSpecBuilder<'_> {
                 address: self.record.address.ok_or(InstanceStartError::NoAddress)?,
                 hostname: hostname.to_owned(),
                 hosts: container.hosts.clone(),
+                mesh: container.meshed.then(|| MeshMember {
+                    service: self.record.service.name.clone(),
+                    listens_on_loopback: container.image.is_none(),
+                }),
             }),
         })
     }
@@ -150,4 +202,17 @@ impl ContainerSpecBuilder<'_> {
             MountSource::Tmpfs { size } => MountKind::Tmpfs { size: *size },
         })
     }
+}
+
+/// Returns the directories that rebuilds of a read model have created beside `dir`.
+fn numbered_siblings(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = dir.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    entries.map(|entry| entry.path()).filter(move |path| {
+        let number = path.extension().and_then(|it| it.to_str()?.parse::<u32>().ok());
+        number.is_some() && path.with_extension("") == dir
+    })
+}
+
+fn daemon_home() -> Option<PathBuf> {
+    std::env::home_dir().filter(|home| home.parent().is_some())
 }

@@ -24,6 +24,7 @@ mod instance_command;
 mod last_start;
 mod limits;
 mod lost;
+mod mesh_support;
 mod moved_data;
 mod node_attributes;
 pub mod offline;
@@ -56,6 +57,7 @@ pub use last_start::{
     last_instance_command, last_instance_variables, remove_start_records, restore_values,
 };
 pub use lost::report_lost_instances;
+pub use mesh_support::missing_mesh_support;
 pub use moved_data::MovedData;
 pub use probe::{ProbeRegistry, check_grpc_health};
 pub use resolved_service::{ProgramSource, SHARED_IMAGES_LINK};

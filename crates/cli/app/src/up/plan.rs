@@ -21,7 +21,7 @@ use synod_jobs::{
 use synod_operation::{Failure, FailureKind};
 use synod_sagas::Sagas;
 use synod_secrets::{SecretError, SecretStore};
-use synod_spec::{App, SecretSource};
+use synod_spec::{App, SecretSource, Service};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 use synod_term::Exit;
@@ -60,6 +60,7 @@ pub(super) async fn run(
         plan
     } else {
         config_sources::check_keys(&app, &request.configs, terminal)?;
+        check_mesh_support(&app).await?;
         initial_plan(&request)
     };
     plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
@@ -144,6 +145,17 @@ async fn plan_from_store(session: &CliSession, request: &ApplyRequest) -> Result
         };
         Failure::new(kind, error.to_string()).into()
     })
+}
+
+/// Refuses a meshed app as a daemon on this machine would.
+async fn check_mesh_support(app: &App) -> Result<()> {
+    if app.services.values().any(Service::is_meshed)
+        && let Some(reason) = synod_agent::missing_mesh_support().await
+    {
+        let (app, reasons) = (app.name.clone(), [("local".to_owned(), reason)].into());
+        return Err(ApplyError::MeshUnsupported { app, reasons, is_cluster: false }.into());
+    }
+    Ok(())
 }
 
 /// Returns the plan for a new data directory, which creates everything.

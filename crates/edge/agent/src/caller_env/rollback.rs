@@ -141,6 +141,10 @@ impl CallerEnvironment for RollbackCaller {
         self.kept.contains(service)
     }
 
+    fn missing_mesh_support(&self) -> BoxFuture<'_, Option<String>> {
+        self.others.missing_mesh_support()
+    }
+
     fn save(&self) -> BoxFuture<'_, io::Result<()>> {
         self.others.save()
     }

@@ -198,6 +198,10 @@ impl CallerEnvironment for ApplyCaller {
         self.load_previous(Some(old)).is_ok()
     }
 
+    fn missing_mesh_support(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(crate::missing_mesh_support())
+    }
+
     fn save(&self) -> BoxFuture<'_, io::Result<()>> {
         let (environments, id) = (self.environments.clone(), self.reference.id.clone());
         let environment = self.environment.clone();

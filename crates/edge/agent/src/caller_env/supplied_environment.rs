@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use synod_shim::MARK_VARIABLE;
 use synod_spec::{Service, Template, TemplateSegment, opentelemetry};
 
+use crate::container::is_meshed_sandbox;
 use crate::values::FILES_VARIABLE;
 
 /// Variables that identify an instance. They are never inherited, even if `synod up` runs in
@@ -24,6 +25,10 @@ const IDENTITY_VARIABLES: [&str; 7] = [
 /// Variables for the app API. A manifest may override them, but they are not inherited, because a
 /// shell that has them belongs to another instance.
 const API_VARIABLES: [&str; 2] = ["SYNOD_TOKEN", "SYNOD_URL"];
+
+/// Variables that point to temporary files and sockets, which a sandbox hides.
+const HOST_ONLY_VARIABLES: [&str; 6] =
+    ["DBUS_SESSION_BUS_ADDRESS", "SSH_AUTH_SOCK", "TEMP", "TMP", "TMPDIR", "XDG_RUNTIME_DIR"];
 
 /// The environment of the command that applies a manifest, and the variables from the files next to
 /// the manifest. It is sent and stored in this form, so fields are only ever added, with a default.
@@ -98,7 +103,7 @@ impl SuppliedEnvironment {
     }
 
     /// Returns the variables that an instance inherits, before Synod and the manifest add theirs.
-    /// Of the caller's, a sandbox gets only `PATH`, and an image none.
+    /// Of the caller's, a sandbox outside the mesh gets only `PATH`, and an image none.
     #[must_use]
     pub fn inherited(&self, service: &Service) -> BTreeMap<String, String> {
         let has_injected_otel = opentelemetry::is_injected(&self.environment);
@@ -109,7 +114,11 @@ impl SuppliedEnvironment {
         };
         let caller_variables =
             self.environment.iter().filter(|(name, _)| match &service.container {
-                Some(container) => container.image.is_none() && *name == "PATH",
+                Some(container) if container.image.is_some() => false,
+                Some(container) if container.meshed => {
+                    !is_instance_specific(name) && !HOST_ONLY_VARIABLES.contains(&name.as_str())
+                }
+                Some(_) => *name == "PATH",
                 None => !is_instance_specific(name),
             });
         let caller_variables = caller_variables.map(|(name, value)| (name.clone(), value.clone()));
@@ -125,7 +134,8 @@ impl SuppliedEnvironment {
         let variables = self.env_files.get(&service.name).into_iter().flatten();
         let is_reserved = |name: &str| {
             let is_port = name == "PORT" || name.starts_with("PORT_");
-            is_port && service.container.is_none() || IDENTITY_VARIABLES.contains(&name)
+            is_port && (service.container.is_none() || is_meshed_sandbox(service))
+                || IDENTITY_VARIABLES.contains(&name)
         };
         let added = variables.filter(move |(name, _)| !is_reserved(name));
         added.map(|(name, value)| (name.as_str(), value.as_str()))

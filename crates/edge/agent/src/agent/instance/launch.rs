@@ -150,8 +150,15 @@ impl InstanceTask {
                 .map_err(|error| error.in_artifact_source(service))?,
         };
         let (data_dir, app) = (&self.context.data_dir, &assignment.app.app);
-        let builder =
-            ContainerSpecBuilder { data_dir, app, resolved, record, files: files.as_ref() };
+        let builder = ContainerSpecBuilder {
+            data_dir,
+            app,
+            resolved,
+            record,
+            files: files.as_ref(),
+            command,
+            environment,
+        };
         let container = service.container.as_ref().map(|container| builder.build(container));
         let signal = Signal::parse(&service.stop.signal).unwrap_or(Signal::TERM);
         let (logs, slot) = (&self.context.logs_dir, assignment.instance.slot);
