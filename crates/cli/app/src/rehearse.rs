@@ -251,6 +251,7 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     for note in synod_isolation::protect_binds(&mut app, &scratch.session().data_dir, &args.allow) {
         terminal.info(&note);
     }
+    synod_isolation::admit_fault_proxies(&mut app).inspect(|note| terminal.info(note));
     synod_isolation::set_daemon(&mut app, &scratch.session().data_dir);
     let prepared = PreparedApp {
         scratch,

@@ -135,6 +135,7 @@ async fn prepare(
     real.check_ports(&app, &args.allow)?;
     real.unpublish_taken_ports(&mut app).iter().for_each(|warning| session.terminal.info(warning));
     let mounts = data::prepare(session, args, &real, &mut app)?;
+    synod_isolation::admit_test_command(&mut app).inspect(|note| session.terminal.info(note));
     synod_isolation::set_daemon(&mut app, &session.data_dir);
     let image_lock = shared_images::borrow(session, &mut app)?;
     Ok(Some((PreparedTest { app, sagas, build_lock, image_lock, interrupts }, mounts)))

@@ -2,6 +2,7 @@
 
 mod containers;
 mod copy;
+mod mesh;
 mod paths;
 mod real_app;
 mod references;
@@ -12,6 +13,7 @@ use synod_spec::{App, Template};
 
 pub use containers::{image_store, protect_binds, share_images};
 pub use copy::{DataCopy, temporary_directory};
+pub use mesh::{admit_fault_proxies, admit_test_command};
 pub use paths::{is_allowed, resolve};
 pub use real_app::RealApp;
 pub use references::check_references;
