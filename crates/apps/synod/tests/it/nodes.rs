@@ -7,6 +7,7 @@ mod deploying;
 mod discovery;
 mod external;
 mod joining;
+mod mesh_ca;
 mod observing;
 mod operating;
 mod placement;
