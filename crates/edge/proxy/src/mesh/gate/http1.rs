@@ -22,7 +22,7 @@ use crate::reserved_headers::is_caller_header;
 
 const BUFFER_SIZE: usize = 8 << 10;
 const SWITCHING_PROTOCOLS: &[u8] = b"HTTP/1.1 101";
-/// The time for a refused client to finish sending. Closing sooner would reset the response.
+/// The time for a client to stop sending after the last response. Closing sooner could reset it.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn relay(
@@ -37,18 +37,18 @@ pub(super) async fn relay(
     let last = current.clone();
     let revoked = gate.proxy.mesh.wait_for_rules(move |mesh| mesh.is_denied(&last.lock()));
     let (switched_tx, switched_rx) = oneshot::channel();
-    let cause = tokio::select! {
+    let refusal = tokio::select! {
         biased;
         () = revoked => return Err(io::ErrorKind::PermissionDenied.into()),
-        result = relay_responses(from_upstream, &mut to_client, switched_tx) => return result,
-        result = relay_requests(gate, &current, &mut from_client, to_upstream, switched_rx) => result?,
+        result = relay_responses(from_upstream, &mut to_client, switched_tx) => result.map(|()| None),
+        result = relay_requests(gate, &current, &mut from_client, to_upstream, switched_rx) => result.map(Some),
     };
-    let respond = async {
-        to_client.write_all(&closing_response(&cause)).await?;
-        to_client.shutdown().await?;
-        tokio::io::copy(&mut from_client, &mut tokio::io::sink()).await.map(drop)
-    };
-    timeout(LINGER_TIMEOUT, respond).await?
+    let response = refusal?.map(|cause| closing_response(&cause)).unwrap_or_default();
+    to_client.write_all(&response).await?;
+    to_client.shutdown().await?;
+    timeout(LINGER_TIMEOUT, tokio::io::copy(&mut from_client, &mut tokio::io::sink()))
+        .await?
+        .map(drop)
 }
 
 /// Returns the reason for which a request is refused. Never returns after the client's last byte.
@@ -154,7 +154,7 @@ async fn relay_responses(
         buffer.clear();
         upstream.read_buf(&mut buffer).await?;
     }
-    client.shutdown().await
+    Ok(())
 }
 
 #[cfg(test)]

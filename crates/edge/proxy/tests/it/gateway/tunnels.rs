@@ -1,5 +1,7 @@
 //! Tests gateways that reach each other's instances through tunnels.
 
+mod mesh;
+
 use std::net::TcpListener;
 
 use synod_crypto::{NodeCa, NodeCredentials, NodeKey, NodePurpose};
