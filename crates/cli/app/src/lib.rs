@@ -31,3 +31,4 @@ pub mod up;
 mod view;
 mod watchdog;
 pub mod why;
+pub mod xds;

@@ -5,6 +5,7 @@ mod control;
 mod kubernetes;
 mod node;
 mod worker;
+mod xds;
 
 use std::time::Duration;
 

@@ -50,6 +50,8 @@ pub(crate) struct Discovery {
     /// `None` on a worker.
     server: Option<RelayTarget>,
     runtime: Option<Arc<AppRuntime>>,
+    /// Whether xDS is on. That front starts later, with the data plane.
+    has_xds: bool,
 }
 
 impl Discovery {
@@ -60,8 +62,9 @@ impl Discovery {
         metrics: &ConnectionMetrics,
         tasks: &Tasks,
     ) -> Result<Self> {
+        let has_xds = options.discovery.xds_address(data_dir)?.is_some();
         let Some(settings) = options.discovery.resolve(data_dir)? else {
-            return Ok(Self::default());
+            return Ok(Self { has_xds, ..Self::default() });
         };
         if options.kubernetes.is_some() {
             let message = format!(
@@ -85,11 +88,11 @@ impl Discovery {
         };
         let runtime = AppRuntime::start("synod-discovery")?;
         let server = runtime.handle().spawn(setup.start()).await??;
-        Ok(Self { addresses: Some(addresses), server, runtime: Some(Arc::new(runtime)) })
+        Ok(Self { addresses: Some(addresses), server, runtime: Some(Arc::new(runtime)), has_xds })
     }
 
     pub(crate) fn is_enabled(&self) -> bool {
-        self.runtime.is_some()
+        self.runtime.is_some() || self.has_xds
     }
 
     pub(crate) fn catalog(&self) -> Option<Catalog> {

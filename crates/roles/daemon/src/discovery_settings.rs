@@ -1,5 +1,5 @@
-//! The settings of Consul's API and DNS. An unset one keeps the previous daemon's value, and an
-//! empty one returns to the default.
+//! The settings of Consul's API, DNS and xDS. An unset one keeps the previous daemon's value, and
+//! an empty one returns to the default.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -19,6 +19,7 @@ use tokio_rustls::rustls::ServerConfig;
 
 pub(crate) const LISTEN_CONSUL: &str = "SYNOD_LISTEN_CONSUL";
 pub(crate) const LISTEN_DNS: &str = "SYNOD_LISTEN_DNS";
+pub(crate) const LISTEN_XDS: &str = "SYNOD_LISTEN_XDS";
 const FILE: &str = "discovery.json";
 
 /// The settings as text. `synod daemon run --help` documents them.
@@ -26,6 +27,7 @@ const FILE: &str = "discovery.json";
 pub struct DiscoveryOptions {
     pub listen_consul: Option<String>,
     pub listen_dns: Option<String>,
+    pub listen_xds: Option<String>,
     pub datacenter: Option<String>,
     pub acl: Option<String>,
     pub management_token_file: Option<String>,
@@ -48,7 +50,7 @@ pub(crate) struct ConsulListener {
 }
 
 impl DiscoveryOptions {
-    /// Returns `None` if neither listener is configured.
+    /// Returns `None` if neither Consul's API nor DNS is configured.
     pub(crate) fn resolve(&self, data_dir: &DataDir) -> Result<Option<DiscoverySettings>> {
         let Some(settings) = self.or(&Self::load(data_dir)?).parse()? else { return Ok(None) };
         if let StoreChoice::External(url) = StoreChoice::load(data_dir)?
@@ -61,6 +63,17 @@ impl DiscoveryOptions {
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
         Ok(Some(settings))
+    }
+
+    /// Returns the address of the xDS front, if it is on.
+    pub(crate) fn xds_address(&self, data_dir: &DataDir) -> Result<Option<SocketAddr>> {
+        let Some(text) = self.or(&Self::load(data_dir)?).listen_xds else { return Ok(None) };
+        let address = parse_address(LISTEN_XDS, &text)?;
+        if !address.ip().is_loopback() {
+            let problem = "xDS has no authentication and lists loopback ports; listen on 127.0.0.1";
+            return Err(usage(LISTEN_XDS, problem).into());
+        }
+        Ok(Some(address))
     }
 
     /// Saves the configured values for the next daemon.
@@ -94,6 +107,7 @@ impl DiscoveryOptions {
         Self {
             listen_consul: choose(|it| &it.listen_consul),
             listen_dns: choose(|it| &it.listen_dns),
+            listen_xds: choose(|it| &it.listen_xds),
             datacenter: choose(|it| &it.datacenter),
             acl: choose(|it| &it.acl),
             management_token_file: choose(|it| &it.management_token_file),

@@ -199,7 +199,8 @@ pub async fn start(data_dir: &DataDir) -> Result<()> {
     // Validate the settings here, since the daemon could report errors only in its log.
     settings::check(data_dir, None)?;
     let listeners =
-        ["SYNOD_GATEWAY_LISTEN", "SYNOD_LISTEN_CONSUL", "SYNOD_LISTEN_DNS"].map(OsString::from);
+        ["SYNOD_GATEWAY_LISTEN", "SYNOD_LISTEN_CONSUL", "SYNOD_LISTEN_DNS", "SYNOD_LISTEN_XDS"]
+            .map(OsString::from);
     let unset = if IGNORES_LISTENERS.load(Ordering::Relaxed) { &listeners[..] } else { &[] };
     spawn_daemon(data_dir, unset, &[]).await
 }

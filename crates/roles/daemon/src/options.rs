@@ -65,6 +65,7 @@ impl DaemonOptions {
             discovery: DiscoveryOptions {
                 listen_consul: env_var("SYNOD_LISTEN_CONSUL")?,
                 listen_dns: env_var("SYNOD_LISTEN_DNS")?,
+                listen_xds: env_var("SYNOD_LISTEN_XDS")?,
                 datacenter: env_var("SYNOD_CONSUL_DATACENTER")?,
                 acl: env_var("SYNOD_CONSUL_ACL")?,
                 management_token_file: env_var("SYNOD_CONSUL_MANAGEMENT_TOKEN_FILE")?,

@@ -8,6 +8,7 @@ use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
 use synod_proxy::PublicListener;
 
+use crate::discovery_settings::{DiscoveryOptions, LISTEN_XDS, bind_failure};
 use crate::gateway_port::PortChoice;
 use crate::options::DaemonOptions;
 use crate::public_settings::PublicSettings;
@@ -32,8 +33,13 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
     }
     let public = PublicSettings::load(data_dir, &options)?;
     let discovery = options.discovery.resolve(data_dir)?;
+    let xds = options.discovery.xds_address(data_dir)?;
     let Some(health) = health else { return Ok(()) };
     discovery.map(|settings| settings.probe(data_dir)).transpose()?;
+    let current_xds = DiscoveryOptions::default().xds_address(data_dir).ok().flatten();
+    if let Some(address) = xds.filter(|address| current_xds != Some(*address)) {
+        TcpListener::bind(address).map_err(|error| bind_failure(LISTEN_XDS, address, &error))?;
+    }
     let current = health["gateway_listen"].as_array().into_iter().flatten();
     let current: Vec<_> = current.filter_map(|url| PublicListener::parse(url.as_str()?)).collect();
     public.probe(&current)?;

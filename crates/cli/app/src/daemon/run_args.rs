@@ -81,6 +81,11 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "ADDRESS,...", env = "SYNOD_LISTEN_DNS")]
     listen_dns: Option<String>,
 
+    /// Serve xDS to Envoy and gRPC clients at this loopback address, such as 127.0.0.1:18000; empty
+    /// for none [default: the previous daemon's address]
+    #[arg(long, value_name = "ADDRESS", env = "SYNOD_LISTEN_XDS")]
+    listen_xds: Option<String>,
+
     /// The datacenter's name in Consul's API and DNS [default: the previous daemon's, else dc1]
     #[arg(long, value_name = "NAME", env = "SYNOD_CONSUL_DATACENTER")]
     consul_datacenter: Option<String>,
@@ -135,6 +140,7 @@ impl From<RunArgs> for DaemonOptions {
             discovery: DiscoveryOptions {
                 listen_consul: args.listen_consul,
                 listen_dns: args.listen_dns,
+                listen_xds: args.listen_xds,
                 datacenter: args.consul_datacenter,
                 acl: args.consul_acl,
                 management_token_file: args.consul_management_token_file,

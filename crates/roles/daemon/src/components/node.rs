@@ -15,6 +15,7 @@ use synod_task::TaskKind;
 use synod_view::LocalNode;
 
 use super::StartContext;
+use super::xds::XdsFront;
 use crate::app_server::AppServer;
 use crate::data_plane::{DataPlaneHandle, GatewayExposure};
 use crate::gateway_credentials::CredentialSync;
@@ -25,6 +26,7 @@ pub(super) struct NodeComponents {
     pub(super) environments: EnvironmentStore,
     pub(super) usage_reader: UsageReader,
     credentials: Arc<CredentialSync>,
+    xds: XdsFront,
 }
 
 impl NodeComponents {
@@ -62,6 +64,7 @@ impl NodeComponents {
         };
         let environments = EnvironmentStore::new(data_dir.path());
         Ok(Self {
+            xds: XdsFront::start(context, &data_plane)?,
             data_plane,
             info,
             environments,
@@ -84,7 +87,8 @@ impl NodeComponents {
         }
         let view = self.data_plane.view();
         let app_server = AppServer::listen(data_dir, view)?;
-        let progress = GatewayProgress { routed: view.routed(), drained: view.applied() };
+        let drained = self.xds.drained().unwrap_or_else(|| view.applied());
+        let progress = GatewayProgress { routed: view.routed(), drained };
         let cache = Arc::clone(&self.data_plane.store);
         let mut agent_options =
             AgentOptions::new(name, data_dir.path(), cache, progress, context.agent_tasks.child());
@@ -105,9 +109,9 @@ impl NodeComponents {
         Ok(app_server)
     }
 
-    /// Returns the routes under `/v1/local`, with which a cluster's node reports on itself.
+    /// Returns the routes under `/v1/local`, with which a node reports on itself.
     pub(super) fn local_routes(&self, context: &StartContext<'_>) -> Router {
-        let mut routes = Router::new();
+        let mut routes = self.xds.routes();
         let Some(peers) = &context.store_handle.peers else { return routes };
         routes = routes.merge(self.local_node(context, peers).routes());
         routes = routes.merge(synod_http::local_data_routes(context.data_dir.path()));
@@ -139,9 +143,9 @@ impl NodeComponents {
         })
     }
 
-    /// Returns a callback that lists the objects that the gateway rejects.
+    /// Returns a callback that lists the objects that the gateway or an xDS client rejects.
     pub(super) fn rejected_callback(&self) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync> {
-        let view = Arc::clone(self.data_plane.view());
+        let (view, xds) = (Arc::clone(self.data_plane.view()), self.xds.clone());
         Arc::new(move || {
             let rejected = view.rejected().into_iter();
             rejected
@@ -149,6 +153,7 @@ impl NodeComponents {
                     object: rejection.object,
                     reason: rejection.reason,
                 })
+                .chain(xds.rejected())
                 .collect()
         })
     }
