@@ -96,8 +96,16 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         .peers
         .clone()
         .map(|peers| AppRelay::start(peers, Arc::clone(store), front_tasks));
-    let (subscriptions, sagas) =
-        events::start(store_handle, now_ms, tracer, relay.as_ref(), &app_server, tasks).await?;
+    let (subscriptions, sagas) = events::start(
+        store_handle,
+        now_ms,
+        tracer,
+        data_plane.caller_key.clone(),
+        relay.as_ref(),
+        &app_server,
+        tasks,
+    )
+    .await?;
     let sources = timeline::TimelineSources {
         control: deployer.control().clone(),
         store: Arc::clone(store),
@@ -224,6 +232,8 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         extra_routes,
     };
     let api = AdminApi::new(api_deps, front_tasks.clone());
+    let mesh_view = Arc::clone(view);
+    api.observe_mesh(move || mesh_view.mesh_edges());
     if let Some((relay, server)) = relay.zip(server.as_ref()) {
         api.app_api().join_cluster(relay, server.grants.clone());
     }
