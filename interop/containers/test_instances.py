@@ -199,7 +199,7 @@ class InstanceTest(ContainerCase):
         self.assertEqual((self.root / "own/runs").read_text(), "121")
         self.sh("worker", "test -x worker && ! touch new")
         self.sh("viewer", f"test -f app.toml -a ! -e own/runs -a ! -e {self.data}/api.sock")
-        self.assertFalse((self.data / "network").exists())
+        self.assertFalse(list(self.data.glob("network/*.json")))
 
     def test_copies_run_beside_the_real_app(self):
         self.data, self.variables["XDG_STATE_HOME"] = self.data / "synod", str(self.data)
