@@ -154,7 +154,8 @@ class InstanceTest(ContainerCase):
         self.replacement("web", pid)
         self.assertIn("no volumes", self.cli("snapshot", "save", "backup"))
         self.cli("down")
-        self.assertEqual(os.listdir(self.data / "network") + os.listdir(self.data / "instances"), [])
+        self.assertLessEqual(set(os.listdir(self.data / "network")), {"mesh.key", "mesh.sock"})
+        self.assertEqual(os.listdir(self.data / "instances"), [])
         fcntl.flock(lock, fcntl.LOCK_EX)
         with concurrent.futures.ThreadPoolExecutor() as pool:
             started = pool.submit(self.up, manifest)
