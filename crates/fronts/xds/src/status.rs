@@ -35,12 +35,11 @@ pub struct XdsClient {
 }
 
 /// The set of features that a client is assumed to have.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum XdsClientKind {
     Envoy,
     /// Also any unknown client, because it is the smaller set.
-    #[default]
     Grpc,
 }
 

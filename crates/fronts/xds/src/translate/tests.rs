@@ -122,6 +122,18 @@ fn closes_a_rewrite_only_for_grpc() {
 }
 
 #[test]
+fn matches_each_encoding_of_a_query() {
+    let query = [("a[]".to_owned(), "b c".to_owned())].into();
+    let route = with(route("a", "a", "/", &[1]), |spec| spec.conditions.query = query);
+    assert_eq!(matcher::conditions(&route, Grpc), None);
+    let header = matcher::conditions(&route, Envoy).unwrap().headers.remove(0);
+    let regex = header.string_match.unwrap().safe_regex.unwrap().regex;
+    let regex = regex_lite::Regex::new(&format!("^(?:{regex})$")).unwrap();
+    let targets = ["/?a[]=b+c", "/x?y&%61%5b%5D=b%20c&z", "/?a[]=b%2Bc", "/?xa[]=b+c", "/&a[]=b+c"];
+    assert_eq!(targets.map(|target| regex.is_match(target)), [true, true, false, false, false]);
+}
+
+#[test]
 fn leaves_a_service_route_to_the_gateway_if_a_target_is_behind_it() {
     let port = ServicePort { service: "s0".into(), port: "rpc".into() };
     let split = [with(route("a", "*", "/", &[3, 1]), |spec| spec.attached_to = Some(port))];

@@ -59,7 +59,7 @@ impl XdsFront {
         self.0.iter().flat_map(XdsServer::clients).flat_map(|client| {
             client.rejected.into_iter().map(move |rejection| RejectedObject {
                 object: format!("the {} for xDS client {}", rejection.resources, client.id),
-                reason: format!("the client reports: {}", rejection.reason),
+                reason: format!("the client reports: {}; see `synod xds status`", rejection.reason),
             })
         })
     }
