@@ -48,8 +48,9 @@ pub(crate) fn bench_containers(root: &Path) -> anyhow::Result<bool> {
 
 /// Runs `suites`, or all suites if it is empty.
 pub(crate) fn run(root: &Path, synod: &Path, suites: &[String]) -> anyhow::Result<CheckOutcome> {
-    let has_shop =
-        suites.is_empty() || suites.iter().any(|suite| suite == "console" || suite == "machines");
+    let needs_shop =
+        |suite: &String| ["console", "machines", "mesh", "parallel"].contains(&&**suite);
+    let has_shop = suites.is_empty() || suites.iter().any(needs_shop);
     let shop = has_shop.then(|| shop::build(root, "dev")).transpose()?;
     let status = Command::new("python3")
         .arg(root.join("interop/run.py"))
