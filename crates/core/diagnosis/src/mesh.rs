@@ -51,7 +51,7 @@ impl<'a> RuleReview<'a> {
         let Some((_, target)) = key.target.split_once('/') else {
             let kind = match &*key.target {
                 "localhost" => HostKind::Loopback,
-                _ if assume_worst => HostKind::Node,
+                _ if assume_worst || key.port.is_empty() => HostKind::Node,
                 _ => HostKind::Remote,
             };
             let ip = key.target.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);

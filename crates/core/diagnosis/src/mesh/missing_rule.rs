@@ -95,8 +95,12 @@ fn path_pattern(path: &str) -> Option<String> {
 }
 
 fn egress_rule(key: &EdgeKey) -> Result<String, &'static str> {
-    let (host, Ok(port @ 1..)) = (&key.target, key.port.parse::<u16>()) else {
-        return Err(TOO_MANY);
+    let host = &key.target;
+    let port = match key.port.parse::<u16>() {
+        Ok(port @ 1..) => Some(port),
+        // An app outside the mesh has no port.
+        _ if key.port.is_empty() && host.ends_with(".localhost") => None,
+        _ => return Err(TOO_MANY),
     };
     let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
     let is_valid = match host.parse::<Ipv4Addr>() {
@@ -106,6 +110,6 @@ fn egress_rule(key: &EdgeKey) -> Result<String, &'static str> {
                 && !host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
         }
     };
-    let rule = EgressRule { host: host.clone(), port: Some(port) };
+    let rule = EgressRule { host: host.clone(), port };
     is_valid.then(|| rule.to_string()).ok_or("no rule can name this host")
 }

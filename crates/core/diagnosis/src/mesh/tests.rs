@@ -43,6 +43,7 @@ fn suggestion_allows_the_calls_and_keeps_the_current_rules() {
         ["node.w1", "shop/web", "http", "GET /a"],
         ["shop/pay", "shop/route.site", "", "GET /"],
         ["shop/web", "localhost", "5432", ""],
+        ["shop/web", "wiki.localhost", "", ""],
     ]
     .map(denied);
     let text = RuleReview::new(&before).unwrap().suggest(&edges).to_string();
@@ -70,6 +71,7 @@ web = [
 egress = [
   "*",
   "localhost:5432",  # new, for 1 call
+  "wiki.localhost",  # new, for 1 call
 ]
 "#;
     assert_eq!(text, expected);
