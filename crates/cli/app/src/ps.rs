@@ -13,6 +13,7 @@ use synod_cli_session::manifest_file::{self, LocalManifest};
 use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
+use synod_diagnose::mesh;
 use synod_diagnose::stalled::{causes, disk, summaries, summary};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_placement::{JobSummary, ServiceState};
@@ -116,6 +117,7 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
         terminal.info(&rejected.warning());
     }
     for app in &view.apps {
+        mesh::summary(&client, &app.app).await.iter().for_each(|line| terminal.info(line));
         summaries(&client, &app.app).await.iter().for_each(|line| terminal.info(line));
     }
     // An unresponsive daemon is an error, because only the daemon knows about waiting and exited

@@ -7,7 +7,7 @@ use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
-use synod_diagnose::{stalled, why};
+use synod_diagnose::{mesh, stalled, why};
 use synod_diagnosis::{Cause, Reason};
 use synod_logs::{LogReader, trace_id};
 use synod_operation::{FailureKind, kind_of};
@@ -67,13 +67,16 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
             data_dir.require_local("`synod why URL`")?;
             why::diagnose_url(&client, &reader, url).await?
         }
-        Some(name) => diagnose_name(&client, &reader, name).await?,
+        Some(name) => diagnose_name(&client, &reader, terminal, name).await?,
         None => {
             let apps = client.apps(None).await?;
             if apps.is_empty() {
                 terminal.info(NOTHING_RUNNING);
             } else {
                 examined = Some("everything that runs");
+            }
+            for status in &apps {
+                note_audit(&client, terminal, &status.app).await;
             }
             why::diagnose_all(&client, &reader, &apps).await?
         }
@@ -83,13 +86,27 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
 }
 
 /// Diagnoses an app or a service, or else a subscription or a saga.
-async fn diagnose_name(client: &AdminClient, reader: &LogReader, name: &str) -> Result<Vec<Cause>> {
+async fn diagnose_name(
+    client: &AdminClient,
+    reader: &LogReader,
+    terminal: &Terminal,
+    name: &str,
+) -> Result<Vec<Cause>> {
     match ps::resolve_target(client, name).await {
-        Ok((app, service)) => why::diagnose_app(client, reader, &app, service.as_deref()).await,
+        Ok((app, service)) => {
+            note_audit(client, terminal, &app).await;
+            why::diagnose_app(client, reader, &app, service.as_deref()).await
+        }
         Err(error) if kind_of(&error) == FailureKind::NotFound => {
             why::diagnose_work(client, reader, name).await?.ok_or(error)
         }
         Err(error) => Err(error),
+    }
+}
+
+async fn note_audit(client: &AdminClient, terminal: &Terminal, app: &str) {
+    if let Some(note) = mesh::audit_note(client, app).await {
+        terminal.info(&note);
     }
 }
 

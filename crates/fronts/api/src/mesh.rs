@@ -97,6 +97,17 @@ pub struct MeshSuggestion {
     pub toml: String,
 }
 
+impl MeshReport {
+    /// Returns whether the next such call would be denied, or reported, like the last one.
+    #[must_use]
+    pub fn still_denies(&self, calls: &MeshCalls) -> bool {
+        // Audit mode lets every call to this app through. It still denies some hosts.
+        let is_audited = self.mode == MeshReportMode::Audit
+            && calls.target.split_once('/').is_some_and(|(app, _)| app == self.app);
+        calls.lacks_rule && !(is_audited && calls.verdict == MeshVerdict::Denied)
+    }
+}
+
 impl MeshCalls {
     /// Returns whether the target is a host outside the mesh.
     #[must_use]

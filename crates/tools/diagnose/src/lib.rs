@@ -2,5 +2,6 @@
 
 pub mod disks;
 pub mod doctor;
+pub mod mesh;
 pub mod stalled;
 pub mod why;

@@ -19,7 +19,8 @@ use synod_diagnosis::{Cause, Reason, SLOW_MS, diagnose_response, diagnose_servic
 use synod_jobs::AppStatus;
 use synod_logs::LogReader;
 
-use crate::stalled;
+use crate::{mesh, stalled};
+pub(crate) use facts::RECENT_WINDOW;
 pub use facts::diagnose_offline;
 pub use nodes::{lost_node, lost_pod};
 pub use trace::diagnose_trace;
@@ -38,6 +39,7 @@ pub async fn diagnose_all(
     for status in apps {
         causes.extend(policies::unavailable(client, &status.app).await?);
         causes.extend(stalled::causes(client, &status.app, None).await);
+        mesh::add(client, &status.app, None, &mut causes).await;
     }
     if reader.covers_cluster() {
         causes.splice(..0, nodes::causes(client).await?);
@@ -113,5 +115,6 @@ pub async fn diagnose_app(
         causes.extend(policies::unavailable(client, app).await?);
     }
     causes.extend(stalled::causes(client, app, service).await);
+    mesh::add(client, app, service, &mut causes).await;
     Ok(causes)
 }

@@ -28,7 +28,7 @@ const LINES_TO_SEARCH: usize = 1000;
 /// The number of lines to keep of a run: more than the longest stack trace.
 const RUN_LINES_MAX: usize = 200;
 /// Output and requests older than this are ignored.
-pub(super) const RECENT_WINDOW: Duration = Duration::from_secs(600);
+pub(crate) const RECENT_WINDOW: Duration = Duration::from_secs(600);
 
 pub(super) async fn collect(
     client: &AdminClient,

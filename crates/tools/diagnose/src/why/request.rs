@@ -7,14 +7,15 @@ use http::header::{HOST, LOCATION};
 use http::uri::{Authority, PathAndQuery};
 use http::{Request, Uri};
 use serde::Deserialize;
-use synod_api::LogRecordParams;
+use synod_api::{DaemonInfo, LogRecordParams};
 use synod_client::AdminClient;
 use synod_diagnosis::GatewayResponse;
 use synod_http_client::{ClientBody, read_body, send_once};
 use synod_jobs::AppStatus;
 use synod_logs::{LogFilter, LogLine, LogQuery, LogReader};
+use synod_mesh::{AppPolicy, CallKind, Denial, IdentityKind, MeshCall, MeshIdentity};
 use synod_operation::{Failure, FailureKind};
-use synod_spec::{Route, RouteAction, RouteConditions};
+use synod_spec::{Protocol, Route, RouteAction, RouteConditions};
 use tokio::net::TcpStream;
 
 use super::facts::{ago_us, read_lines};
@@ -35,6 +36,7 @@ const APP_LINES_MAX: usize = 2000;
 const LOG_EXPORT_TIMEOUT: Duration = Duration::from_secs(6);
 /// The maximum number of response bytes to read.
 const BODY_MAX: usize = 64 << 10;
+const DENIED_CAUSE: &str = "mesh_denied";
 
 /// The body of an error response that the gateway generated.
 #[derive(Default, Deserialize)]
@@ -53,11 +55,22 @@ pub(super) async fn fetch(
     url: &str,
     trace: &str,
 ) -> Result<GatewayResponse> {
-    let gateway_port = client.show_health().await?.info.gateway_port;
+    let DaemonInfo { gateway_port, node, .. } = client.show_health().await?.info;
     let start_us = ago_us(Duration::ZERO)?;
     let mut response = GatewayResponse { url: url.to_owned(), ..GatewayResponse::default() };
     let mut next = parse_gateway_url(url, gateway_port)?;
     loop {
+        response.route = matching_route(apps, &next).map(|(_, route)| route.name.clone());
+        // A sent request would count as a denial, which later diagnoses and suggestions include.
+        if response.route.is_none()
+            && let Some(service) = routed_service(apps, &next)
+            && let Some(detail) =
+                find_denial(client, &MeshIdentity::node(&node), &service, Some(next.path())).await
+        {
+            (response.status, response.service) = (403, Some(service));
+            (response.cause, response.detail) = (Some(DENIED_CAUSE.into()), Some(detail));
+            return Ok(response);
+        }
         let start = Instant::now();
         let result = tokio::time::timeout(RESPONSE_TIMEOUT, get(&next, gateway_port, trace)).await;
         let Ok(result) = result else {
@@ -84,6 +97,14 @@ pub(super) async fn fetch(
         // Never send requests to other servers.
         let Ok(to) = parse_gateway_url(&to, gateway_port) else { break };
         next = to;
+    }
+    // The response omits the rule, which names the other callers.
+    if response.cause.as_deref() == Some(DENIED_CAUSE)
+        && let Some((app, route)) = matching_route(apps, &next)
+        && let Some(service) = &response.service
+    {
+        let caller = MeshIdentity::new(&app.app, IdentityKind::Route, &route.name);
+        response.detail = find_denial(client, &caller, service, None).await.or(response.detail);
     }
     if let Some((app, service)) = response.service.as_deref().and_then(|name| name.split_once('/'))
     {
@@ -118,6 +139,26 @@ pub(super) async fn fetch(
         }
     }
     Ok(response)
+}
+
+/// Returns the rule that denies a `GET` of `path` at a service's web port. Without `path`, only a
+/// rule for the whole port allows the call.
+async fn find_denial(
+    client: &AdminClient,
+    caller: &MeshIdentity,
+    service: &str,
+    path: Option<&str>,
+) -> Option<String> {
+    let (app, target) = service.split_once('/')?;
+    let app = client.app(app).show_manifest().await.ok()?.app;
+    let ports = &app.services.get(target)?.ports;
+    let first = |protocol| ports.iter().find(|port| port.protocol == protocol);
+    let port = &first(Protocol::Http).or_else(|| first(Protocol::Grpc))?.name;
+    let kind =
+        path.map_or(CallKind::TcpConnection, |path| CallKind::Request { method: "GET", path });
+    let Denial { is_enforced, reason } =
+        AppPolicy::new(&app)?.check(&MeshCall { caller, target, port, kind }).err()?;
+    is_enforced.then(|| format!("the mesh denies this call from {caller} to {service}: {reason}"))
 }
 
 /// Returns a request's OpenTelemetry error logs. Waits for one from `service`, but only if that
@@ -218,22 +259,27 @@ fn resolve_redirect(from: &Uri, to: &str) -> String {
     }
 }
 
-/// Returns the service that the gateway routes `uri` to, as `app/service`. Of several targets,
-/// returns the first.
-fn routed_service(apps: &[AppStatus], uri: &Uri) -> Option<String> {
+/// Returns the declared route that a `GET` of `uri` takes.
+fn matching_route<'a>(apps: &'a [AppStatus], uri: &Uri) -> Option<(&'a AppStatus, &'a Route)> {
     let host = uri.host()?.to_ascii_lowercase();
     let matches_route = |route: &Route| {
         let is_host = match route.host.strip_prefix('*') {
             Some(suffix) => host.ends_with(suffix),
             None => route.host == host,
         };
-        is_host && matches_get(route, uri)
+        is_host && route.attached_to.is_none() && matches_get(route, uri)
     };
     let routes = apps.iter().flat_map(|app| app.routes.values().map(move |route| (app, route)));
-    let routes = routes.filter(|(_, route)| matches_route(route));
-    if let Some((app, route)) = routes.max_by_key(|(_, route)| precedence(route)) {
+    routes.filter(|(_, route)| matches_route(route)).max_by_key(|(_, route)| precedence(route))
+}
+
+/// Returns the service that the gateway routes `uri` to, as `app/service`. Of several targets,
+/// returns the first.
+fn routed_service(apps: &[AppStatus], uri: &Uri) -> Option<String> {
+    if let Some((app, route)) = matching_route(apps, uri) {
         return route.to.first().map(|to| format!("{}/{}", app.app, to.service));
     }
+    let host = uri.host()?.to_ascii_lowercase();
     apps.iter().find_map(|app| {
         let service =
             host.strip_suffix(".localhost")?.strip_suffix(app.app.as_str())?.strip_suffix('.')?;
