@@ -3,7 +3,7 @@
 use clap::Command;
 
 /// The commands by heading. The headings match `docs/reference/cli.md`.
-const GROUPS: [(&str, &[&str]); 10] = [
+const GROUPS: [(&str, &[&str]); 11] = [
     ("Run apps", &["init", "check", "up", "down", "restart", "stop", "exec", "env", "image"]),
     ("Configure and release", &["config", "secret", "cert", "release", "rollback"]),
     (
@@ -11,6 +11,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
         &["ps", "services", "logs", "top", "trace", "why", "alert", "route", "console"],
     ),
     ("Events and sagas", &["event", "subscription", "projection", "saga"]),
+    ("Use the service mesh", &["mesh", "xds"]),
     ("Test", &["test", "rehearse", "lab"]),
     ("Run on several machines", &["cluster", "join", "node", "data", "access", "login", "logout"]),
     ("Run on other platforms", &["kube", "export"]),

@@ -15,7 +15,7 @@ use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use synod_cli_app::{
     check, console, daemon, down, exec, image, init, proxy, ps, rehearse, relay, restart, rollback,
-    route, sandbox, services, test, up, why,
+    route, sandbox, services, test, up, why, xds,
 };
 use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, lost_quorum, member, migrate, receipt, roster, server,
@@ -140,6 +140,10 @@ enum CliCommand {
     Logout(LazyArgs<login::LogoutArgs>),
     /// List, label, drain and remove the machines of a cluster
     Node(LazyArgs<node::NodeArgs>),
+    /// Show the calls in the service mesh, suggest rules, and rotate its CA
+    Mesh(LazyArgs<synod_cli_mesh::MeshArgs>),
+    /// Configure Envoy and gRPC clients to follow Synod's routing
+    Xds(LazyArgs<xds::XdsArgs>),
     /// Export, import, move and release the data of services
     Data(LazyArgs<data::DataArgs>),
     /// Run one member of a store cluster
@@ -246,6 +250,8 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Init(args) => init::run(&session, &args),
         CliCommand::Completions(args) => generate::completions(&args),
         CliCommand::Man(args) => generate::man(&session, &args),
+        CliCommand::Mesh(args) => synod_cli_mesh::run(&session, &args),
+        CliCommand::Xds(args) => xds::run(&session, &args),
         CliCommand::Check(args) => check::run(&session, &args),
         CliCommand::Export(args) => synod_cli_export::run(&session, &args),
         CliCommand::Kube(args) => synod_cli_kube::run(&session, &args, context),
