@@ -14,6 +14,7 @@ use synod_telemetry::{Span, SpanStatus, Trace, TraceQuery};
 
 use crate::call_node::{CallNode, KnownAddresses};
 use crate::display::{DisplayUnit, Quantity};
+use crate::mesh_graph::MeshMark;
 use crate::traffic::{AppTraffic, RequestSeries, RequestTotals, TrafficStats};
 use crate::window::TimeWindow;
 
@@ -29,6 +30,7 @@ pub(crate) struct CallEdge {
     pub(crate) is_estimated: bool,
     /// The service whose spans show this edge.
     pub(crate) seen_in: String,
+    pub(crate) mesh: Option<MeshMark>,
 }
 
 /// The sampled calls of one edge.
@@ -86,6 +88,7 @@ pub(crate) fn edges(
             stats: Some(stats),
             is_estimated,
             seen_in: name.clone(),
+            mesh: None,
         };
         let routed = traffic.sum(|service, route| service == name && !route.is_empty());
         let has_route = app.routes.values().any(|route| route.service_names().contains(&**name));
@@ -114,7 +117,14 @@ pub(crate) fn edges(
         for (to, edge) in sample.outgoing.remove(name).unwrap_or_default() {
             let (from, stats) =
                 (CallNode::Service(name.clone()), Some(edge.estimate(traffic, &traces_us)));
-            calls.push(CallEdge { from, to, stats, is_estimated: true, seen_in: name.clone() });
+            calls.push(CallEdge {
+                from,
+                to,
+                stats,
+                is_estimated: true,
+                seen_in: name.clone(),
+                mesh: None,
+            });
         }
     }
     add_declared(app, &mut calls);
@@ -150,7 +160,14 @@ fn add_declared(app: &App, calls: &mut Vec<CallEdge>) {
     for (from, to) in to_services.chain(saga_edges(app)) {
         let seen_in = if let CallNode::Service(name) = &to { name.clone() } else { String::new() };
         if !calls.iter().any(|call| call.from == from && call.to == to) {
-            calls.push(CallEdge { from, to, stats: None, is_estimated: false, seen_in });
+            calls.push(CallEdge {
+                from,
+                to,
+                stats: None,
+                is_estimated: false,
+                seen_in,
+                mesh: None,
+            });
         }
     }
 }

@@ -15,6 +15,9 @@ use crate::error::PageError;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CallNode {
     Gateway,
+    /// Only the mesh distinguishes routes, and subscriptions.
+    Route(String),
+    Subscription(String),
     Saga(String),
     Events,
     /// The routes of `$SYNOD_URL` that belong to neither a saga nor the events.
@@ -24,6 +27,8 @@ pub(crate) enum CallNode {
     Service(String),
     /// A peer named in spans that is not one of the app's services.
     External(String),
+    /// A node or a host outside the mesh.
+    Host(String),
 }
 
 impl CallNode {
@@ -54,7 +59,12 @@ impl CallNode {
             Self::Api => "synod",
             Self::Events => "events",
             Self::Gateway => "gateway",
-            Self::External(name) | Self::Saga(name) | Self::Service(name) => name,
+            Self::External(name)
+            | Self::Host(name)
+            | Self::Route(name)
+            | Self::Saga(name)
+            | Self::Service(name)
+            | Self::Subscription(name) => name,
             Self::Untraced => "untraced callers",
         }
     }

@@ -32,6 +32,7 @@ mod link;
 mod live;
 mod log_stream;
 mod mask;
+mod mesh_graph;
 mod pages;
 mod plot;
 mod prose;

@@ -15,6 +15,7 @@ use crate::display::Count;
 use crate::frame::{PageFrame, PageResult, render};
 use crate::layout::{Size, layout};
 use crate::link::PageUrl;
+use crate::mesh_graph::{self, MeshMark};
 use crate::traffic::{AppTraffic, TrafficStats};
 use crate::window::MINUTE_US;
 
@@ -33,6 +34,8 @@ struct MapPage {
     isolated: Vec<ServiceRow>,
     /// The bounds of the time slider, in milliseconds.
     slider: (u64, u64),
+    /// If the edges come from the mesh, a sentence about each node that did not respond.
+    mesh: Option<Vec<String>>,
 }
 
 struct MapNode {
@@ -53,6 +56,7 @@ struct MapEdge {
     has_rate: bool,
     /// The number of events behind a blocked subscription.
     waiting: Option<Count>,
+    mesh: Option<MeshMark>,
     link: PageUrl,
     /// The SVG path and the label's corner, if the edge is drawn.
     geometry: Option<(String, (f64, f64))>,
@@ -67,6 +71,10 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let addresses = KnownAddresses::read(&console, &app).await?;
     let backlogs = backlog::read(&console, &frame.app).await?;
     let mut calls = call_graph::edges(&app, &addresses, &traffic, &traces);
+    let mesh = mesh_graph::read(&console, &app, frame.window).await?;
+    if let Some(report) = &mesh {
+        mesh_graph::overlay(&mut calls, &app, report, &traffic, frame.window);
+    }
     let mut hidden: Vec<_> = calls.extract_if(.., |call| call.from == call.to).collect();
     hidden.extend(split_off_hidden(&mut calls, &backlogs));
     let call_nodes: Vec<_> =
@@ -108,6 +116,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
         edges,
         isolated,
         slider: (start_us / 1000, end_us / 1000),
+        mesh: mesh.map(|report| report.missing_nodes.into_values().collect()),
     })
 }
 
@@ -120,7 +129,9 @@ fn split_off_hidden(calls: &mut Vec<CallEdge>, backlogs: &Backlogs) -> Vec<CallE
     let weight = |call: &CallEdge| {
         let traffic =
             call.stats.map(|stats| (stats.failures, stats.rate.0.unwrap_or_default() as u64));
-        (backlog_of(call, backlogs).is_some(), traffic)
+        let is_denied = call.mesh.as_ref().and_then(MeshMark::denial).is_some();
+        let has_failed = traffic.is_some_and(|(failures, _)| failures > 0);
+        (backlog_of(call, backlogs).is_some(), has_failed, is_denied, traffic)
     };
     calls.sort_by_key(|call| std::cmp::Reverse(weight(call)));
     let hidden = calls.split_off(DRAWN_MAX);
@@ -131,6 +142,9 @@ fn split_off_hidden(calls: &mut Vec<CallEdge>, backlogs: &Backlogs) -> Vec<CallE
 fn backlog_of<'a>(call: &CallEdge, backlogs: &'a Backlogs) -> Option<&'a Backlog> {
     match (&call.from, &call.to) {
         (CallNode::Events, CallNode::Service(name)) => backlogs.get(name),
+        (CallNode::Subscription(subscription), CallNode::Service(name)) => {
+            backlogs.get(name).filter(|backlog| backlog.subscription == *subscription)
+        }
         _ => None,
     }
 }
@@ -143,6 +157,11 @@ impl MapNode {
             CallNode::Events => ("subscriptions".to_owned(), Some(frame.link("/events"))),
             CallNode::Gateway => ("routes".to_owned(), Some(frame.link("/gateway"))),
             CallNode::External(_) => ("outside the app".to_owned(), None),
+            CallNode::Host(_) => ("outside the mesh".to_owned(), None),
+            CallNode::Route(_) => ("route".to_owned(), Some(frame.link("/gateway"))),
+            CallNode::Subscription(name) => {
+                ("subscription".to_owned(), Some(frame.link("/subscription").with("name", name)))
+            }
             CallNode::Saga(name) => {
                 ("saga".to_owned(), Some(frame.link("/sagas").with("saga", name)))
             }
@@ -192,21 +211,37 @@ impl MapEdge {
             is_estimated: call.is_estimated,
             has_rate: matches!(call.to, CallNode::Service(_) | CallNode::External(_)),
             waiting: backlog.map(|backlog| Count(backlog.waiting)),
+            mesh: call.mesh.clone(),
             link,
             geometry,
         }
     }
 
     fn tone(&self) -> &'static str {
+        if let Some((tone, _)) = self.mesh.as_ref().and_then(MeshMark::denial) {
+            return tone;
+        }
         match self.stats {
             _ if self.waiting.is_some() => "bad",
             Some(stats) if stats.rate.is_nonzero() || stats.failures > 0 => stats.tone(),
+            _ if self.mesh.is_some() => "",
             _ => "idle",
         }
     }
 
     /// Returns the two lines of the edge's label.
     fn label(&self) -> [String; 2] {
+        let [first, second] = self.traffic_label();
+        let Some(mesh) = &self.mesh else { return [first, second] };
+        let first = match mesh.denial() {
+            Some((_, text)) => text,
+            None if first.is_empty() || first == "idle" => mesh.calls(),
+            None => first,
+        };
+        [first, mesh.transport().to_owned()]
+    }
+
+    fn traffic_label(&self) -> [String; 2] {
         if let Some(waiting) = self.waiting {
             return [format!("{waiting} waiting"), "blocked".to_owned()];
         }
