@@ -34,8 +34,9 @@ pub struct MeshRequest {
     pub service: String,
     /// The instance's virtual address.
     pub caller: Ipv4Addr,
-    /// Whether the instance could reach the host's loopback ports if its app were not in the mesh.
-    pub is_process: bool,
+    /// Whether the instance could reach the destination if its app were not in the mesh. An image
+    /// cannot reach most loopback ports of the host.
+    pub is_open_without_mesh: bool,
     pub destination: MeshDestination,
 }
 

@@ -148,7 +148,7 @@ impl Relay {
 
     async fn serve(&self, syn: Syn, target: Target, destination: Option<MeshDestination>) {
         let connected = async {
-            match self.connect_in_mesh(destination, syn.destination).await? {
+            match self.connect_in_mesh(&target, destination, syn.destination).await? {
                 Some(data_plane) => Ok(Upstream::DataPlane(data_plane)),
                 None => self.connect(target, syn.destination).await,
             }
@@ -174,6 +174,7 @@ impl Relay {
     /// Returns `None` if the connection does not concern the mesh.
     async fn connect_in_mesh(
         &self,
+        target: &Target,
         destination: Option<MeshDestination>,
         to: SocketAddrV4,
     ) -> Result<Option<DataPlaneConnection>, Verdict> {
@@ -200,7 +201,7 @@ impl Relay {
             app: self.spec.app.clone(),
             service: mesh.service.clone(),
             caller: self.spec.address,
-            is_process: mesh.listens_on_loopback,
+            is_open_without_mesh: mesh.listens_on_loopback || *target != Target::Local,
             destination,
         };
         match DataPlaneConnection::open(&self.spec.data_dir, &request).await {

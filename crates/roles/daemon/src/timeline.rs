@@ -314,6 +314,7 @@ mod tests {
             resources: Default::default(),
             restart_when: Default::default(),
             external: None,
+            meshed: false,
             name: "web".into(),
             kind: Kind::Service,
             desired: JobState::Run,

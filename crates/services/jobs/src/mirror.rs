@@ -249,6 +249,7 @@ impl MirroredApp {
             desired: job.state,
             summary: self.summary(job),
             external: job.spec.external.clone(),
+            meshed: job.spec.is_meshed(),
             version: job.version.clone(),
             needs: job.spec.needs.clone(),
             ports: job.spec.ports.clone(),

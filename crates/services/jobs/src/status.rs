@@ -117,6 +117,9 @@ pub struct ServiceStatus {
         schemars(with = "crate::format::ReprOf<Option<ExternalSource>>")
     )]
     pub external: Option<ExternalSource>,
+    /// Whether the instances have an identity in the mesh.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub meshed: bool,
     /// Incremented by each restart, including restarts for edited files. Not serialized.
     #[serde(skip)]
     pub restart_nonce: u64,

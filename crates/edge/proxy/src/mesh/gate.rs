@@ -78,7 +78,7 @@ impl MeshGate {
         client: &mut (impl AsyncRead + AsyncWrite + Unpin),
         upstream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> io::Result<()> {
-        self.record(&self.call, self.denial.as_ref());
+        self.record_connection();
         tokio::select! {
             biased;
             () = self.revocation(self.call.clone()) => Err(io::ErrorKind::PermissionDenied.into()),
@@ -91,6 +91,10 @@ impl MeshGate {
         let (call, denial) = admit(&self.proxy.mesh, call)?;
         self.record(&call, denial.as_ref());
         Ok(call)
+    }
+
+    pub(super) fn record_connection(&self) {
+        self.record(&self.call, self.denial.as_ref());
     }
 
     fn record(&self, call: &GuardedCall, denial: Option<&Denial>) {

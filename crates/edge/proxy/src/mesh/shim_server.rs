@@ -129,7 +129,7 @@ async fn relay(
             let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, *port);
             let host = OutsideHost { address, names: &[], kind: HostKind::Loopback };
             // Audit mode must not open the host's ports to an image.
-            let call = GuardedCall::outside(caller, &host, request.is_process);
+            let call = GuardedCall::outside(caller, &host, request.is_open_without_mesh);
             connect_outside(proxy, call, address).await
         }
         MeshDestination::Outside { address, names } => {
@@ -175,7 +175,10 @@ async fn connect_outside(
     address: SocketAddrV4,
 ) -> io::Result<(MeshGate, UpstreamStream)> {
     let gate = MeshGate::open(proxy, call, UpstreamProtocol::Tcp)?;
-    Ok((gate, UpstreamStream::Direct(connect_direct(address.into(), OUTSIDE_TIMEOUT).await?)))
+    let socket = connect_direct(address.into(), OUTSIDE_TIMEOUT).await;
+    // An audit must also report the calls to a target that is down.
+    let socket = socket.inspect_err(|_| gate.record_connection())?;
+    Ok((gate, UpstreamStream::Direct(socket)))
 }
 
 /// Connects to the first candidate that accepts, in the order in which requests would choose.
@@ -193,6 +196,7 @@ async fn connect_instance(
     known.sort_by_cached_key(|(_, it)| {
         (peer(it).map_or(PeerState::Up, |it| it.state()), it.priority)
     });
+    let mut failed = None;
     for (address, instance) in known {
         let (address, (name, protocol)) = (SocketAddrV4::new(address, port), instance.port(port));
         let call =
@@ -210,7 +214,10 @@ async fn connect_instance(
         if let Ok(stream) = stream {
             return Ok((gate, stream));
         }
+        gate.is_counted = true;
+        failed = Some(gate);
     }
+    failed.iter().for_each(MeshGate::record_connection);
     Err(io::ErrorKind::ConnectionRefused.into())
 }
 

@@ -178,7 +178,11 @@ fn service_facts(
             .collect(),
         addresses,
         unexpected_ports: unexpected_ports.flatten().collect(),
-        loopback_only_port: local.filter_map(ports::loopback_only_port).min(),
+        loopback_only_port: local
+            // Callers reach the loopback address of a meshed sandbox.
+            .filter(|_| !status.meshed || status.image.is_some())
+            .filter_map(ports::loopback_only_port)
+            .min(),
         clashing_variable: None,
         memory_limit: status.resources.memory,
         failure_output,

@@ -45,7 +45,8 @@ fn open_siblings(app: &App) -> Vec<String> {
             open.name, other.name
         ))
     };
-    let open = app.routes.values().filter(|route| restrictions(route).next().is_none());
+    let gateway_routes = app.routes.values().filter(|route| route.attached_to.is_none());
+    let open = gateway_routes.filter(|route| restrictions(route).next().is_none());
     open.filter_map(describe).collect()
 }
 

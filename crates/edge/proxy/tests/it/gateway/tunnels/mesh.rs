@@ -78,7 +78,7 @@ impl TestMesh {
             app: "shop".into(),
             service: service.into(),
             caller: Ipv4Addr::new(10, 212, 128, 1),
-            is_process: true,
+            is_open_without_mesh: true,
             destination: MeshDestination::Loopback { port },
         };
         let json = serde_json::to_vec(&request).unwrap();
