@@ -29,8 +29,8 @@ def wait_until(description: str, condition: Callable[[], object]) -> None:
 
 
 class Cluster(Machines):
-    def __init__(self, folder: Path, synod: Path) -> None:
-        super().__init__(folder, [synod], [*NODES, "laptop"])
+    def __init__(self, folder: Path, synod: Path, nodes: list[str] = NODES, other: str = "laptop") -> None:
+        super().__init__(folder, [synod], [*nodes, other])
 
     def follow(self, page: str, heading: str = "") -> None:
         """Runs the commands of a page, or of one section. TOKEN stands for the last printed token."""
@@ -107,5 +107,5 @@ class Cluster(Machines):
         self.reconnect(name)
 
     def journals(self) -> str:
-        logs = [(name, self.data_dir(name) / "daemon.log") for name in NODES]
+        logs = [(name, self.data_dir(name) / "daemon.log") for name in self.addresses]
         return "\n".join(f"{name}: {line}" for name, log in logs if log.exists() for line in log.read_text().splitlines()[-8:])

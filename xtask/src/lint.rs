@@ -12,12 +12,13 @@ use crate::outcome::CheckOutcome;
 use crate::{build, interop};
 
 /// The directories that mypy checks.
-const TYPED_PYTHON: [&str; 6] = [
+const TYPED_PYTHON: [&str; 7] = [
     "examples/hello/api",
     "examples/hello/web",
     "interop/balance",
     "interop/consul",
     "interop/kubernetes",
+    "interop/mesh",
     "testdata/released/0.2.0",
 ];
 
@@ -60,6 +61,10 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
             service,
         ]);
         command.env("PYTHONPATH", &mypy);
+        if service == "interop/mesh" {
+            // It imports the partly annotated modules of its parent directory.
+            command.arg("--follow-imports=silent").env("MYPYPATH", "interop");
+        }
         command
     });
     let vet_commands = GO_MODULES.map(|module| {

@@ -1,0 +1,7 @@
+"""The mesh on one machine, as root."""
+
+import checks
+
+
+class OneMachine(checks.Checks):
+    pass
