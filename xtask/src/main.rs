@@ -9,6 +9,7 @@ mod bench_etcd;
 mod bench_events;
 mod bench_failover;
 mod bench_gateway;
+mod bench_mesh;
 mod bench_nodes;
 mod bench_pbft;
 mod bench_results;
@@ -88,6 +89,9 @@ enum Command {
     /// Measures the time from a ready Pod to its first request, and a server's memory with 1,000
     /// Pods. Has the same requirements as `kubernetes`.
     BenchKubernetes,
+    /// Compares the mesh with two Envoy sidecars, and measures how fast a changed rule applies.
+    /// Requires root.
+    BenchMesh(bench_mesh::BenchMeshOptions),
     /// Compares four PBFT members with three Raft members.
     BenchPbft(bench_pbft::BenchPbftOptions),
     /// Builds Synod from scratch, and prints the CPU-seconds spent on each crate.
@@ -198,6 +202,7 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             bench_gateway::run(&root, options)?;
             Ok(ExitCode::SUCCESS)
         }
+        Command::BenchMesh(options) => bench_mesh::run(&root, options).map(|()| ExitCode::SUCCESS),
         Command::BenchPbft(options) => {
             bench_pbft::run(&root, options)?;
             Ok(ExitCode::SUCCESS)
