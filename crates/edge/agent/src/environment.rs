@@ -364,6 +364,7 @@ mod tests {
             retention: synod_spec::Retention::default(),
             configs: BTreeMap::new(),
             secrets: BTreeMap::new(),
+            mesh: None,
         }
     }
 

@@ -400,7 +400,8 @@ impl InstanceTask {
         self.status.ready = is_healthy && standby_reason.is_none();
         let default_address = self.virtual_address().unwrap_or(Ipv4Addr::LOCALHOST);
         let address = health.address.unwrap_or(default_address.into());
-        self.status.address = self.context.networks.is_in_cluster().then_some(address);
+        let is_reported = self.virtual_address().is_some() || self.context.networks.is_in_cluster();
+        self.status.address = is_reported.then_some(address);
         self.status.standby_address = (is_healthy && standby_reason.is_some()).then_some(address);
         if self.status.ready {
             self.status.ready_ms.get_or_insert_with(now_ms);
@@ -515,7 +516,7 @@ impl InstanceTask {
     /// Queues the status for writing if it has changed. The first reported exit is final, because a
     /// later one only reflects an earlier agent's cleanup.
     fn report_status(&mut self) {
-        if self.status.address.is_none() && self.context.networks.is_in_cluster() {
+        if self.status.address.is_none() {
             self.status.address = self.virtual_address().map(Into::into);
         }
         // Containers must see the change before dependents start or a stop signal is sent.
