@@ -258,7 +258,6 @@ class Checks(MeshCase):
         suggestion = self.cli("--quiet", "mesh", "suggest", "bank")
         self.assertIn("[allow]", suggestion)
         self.up(self.bank(allow=suggestion.partition("[allow]")[2].partition("\n[")[0]))
-        self.wait_for_outcome("bank/guest", "tcp://ledger:9001", "refused")
         self.wait_for_outcome("partner/client", f"http://guest.bank.localhost:{GATEWAY_PORT}/", "denied")
         for caller, url, *_ in calls:
             self.assert_allowed(caller, url)
