@@ -5,6 +5,7 @@ import os
 import pathlib
 import socket
 import tempfile
+import textwrap
 
 from harness import ContainerCase
 
@@ -116,6 +117,32 @@ class MeshSandbox(ContainerCase):
         self.assertEqual((self.root / "result").read_text(), "host.sock 13\nchosen.sock 0\n")
         output = self.cli("exec", "web", "--", "sh", "-c", "python3 connect.py host.sock $SYNOD_INSTANCE.sock")
         self.assertEqual(output.split()[1::2], ["13", "0"])
+
+    def test_processes_still_meet_on_localhost(self) -> None:
+        self.put("peer.py", textwrap.dedent("""
+            import socket
+            server = socket.create_server(("localhost", 6379), family=socket.getaddrinfo("localhost", 0)[0][0])
+            while True:
+                client, (address, *_) = server.accept()
+                client.sendall(address.encode())
+                client.close()
+        """))
+        self.put("call.py", textwrap.dedent("""
+            import os, socket
+            for port in 6379, os.environ["CACHE_PORT"]:
+                print(socket.create_connection(("localhost", port)).recv(99).decode())
+            print(open("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait").read().strip())
+        """))
+        self.up("""
+            app = "a"
+            mesh = true
+            service.cache = { run = "python3 peer.py", ports.tcp = { port = 6379, proto = "tcp" }, stop.grace = "100ms" }
+            [service.once]
+            kind = "task"
+            needs = ["cache"]
+            run = ["sh", "-c", "python3 call.py > result && touch file && chown 1:1 file"]
+        """)
+        self.assertEqual((self.root / "result").read_text().split(), ["127.0.0.1", "127.0.0.1", "432000"])
 
     def test_reloads_reach_the_program(self) -> None:
         for reload in "signal:HUP", "http:/reload":

@@ -19,6 +19,8 @@ use crate::rootfs::{self, ImageRoot};
 use crate::spec::{ContainerMount, ContainerNetwork, ContainerRoot, ContainerSpec, MountKind};
 use crate::{BUNDLE_DIRECTORY, HIDDEN_DIRECTORIES, cannot, init, mounts, volume};
 
+/// A program that runs as root outside the mesh, such as nginx, may hand files and work to another user.
+const MESHED_CAPABILITIES: &str = "CHOWN DAC_OVERRIDE FOWNER KILL NET_BIND_SERVICE SETGID SETUID";
 /// The kernel's default for `fs.nr_open`.
 const OPEN_FILES_MAX: u64 = 1 << 20;
 const RESOURCES: [(&str, Resource); 16] = [
@@ -49,7 +51,11 @@ pub(crate) fn prepare(
     let mut bundle = prepare_root(spec, process, instance)?;
     let is_sandbox = matches!(spec.root, ContainerRoot::Sandbox { .. });
     let available = rustix::thread::capabilities(None)?.permitted;
-    let defaults = if is_sandbox { "NET_BIND_SERVICE" } else { DEFAULT_CAPABILITIES };
+    let defaults = match &spec.root {
+        ContainerRoot::Image { .. } => DEFAULT_CAPABILITIES,
+        ContainerRoot::Sandbox { allowed_sockets: Some(_), .. } => MESHED_CAPABILITIES,
+        ContainerRoot::Sandbox { .. } => "NET_BIND_SERVICE",
+    };
     bundle.capabilities =
         bundle::capabilities(defaults, &spec.cap_add, &spec.cap_drop, available.bits());
     bundle.is_rootless = user_namespace::is_inside();

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use crate::address::{HOST_ADDRESS, RESOLVER, is_virtual};
-use crate::{InstanceEntry, MeshDestination, NetworkSpec, NetworkTable, ServiceEntry};
+use crate::{InstanceEntry, MeshDestination, MeshMember, NetworkSpec, NetworkTable, ServiceEntry};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
@@ -54,11 +54,19 @@ pub(crate) fn target(table: &NetworkTable, caller: &NetworkSpec, to: SocketAddrV
 /// An address in the container's loopback range applies only if nothing listens there.
 pub(crate) fn mesh_destination(
     table: &NetworkTable,
+    member: &MeshMember,
     target: &Target,
     to: SocketAddrV4,
 ) -> Option<MeshDestination> {
     let port = to.port();
-    Some(match target {
+    let is_sibling = |service: &&ServiceEntry| {
+        member.listens_on_loopback
+            && (target, *to.ip()) == (&Target::Local, Ipv4Addr::LOCALHOST)
+            && table.process_ports.get(&port) == Some(&service.address)
+            && service.names.first() != Some(&member.service)
+    };
+    let sibling = table.services.iter().find(is_sibling).map(|it| service_target(it, port));
+    Some(match sibling.as_ref().unwrap_or(target) {
         Target::Containers(candidates) if !candidates.is_empty() => {
             MeshDestination::Instances { candidates: candidates.clone(), port }
         }
@@ -222,11 +230,18 @@ mod tests {
         let (mut table, caller) = fixture();
         table.loopback_ports.insert(9);
         table.api_port = Some(9);
+        table.process_ports =
+            [(6379, table.services[1].address), (7, table.services[0].address)].into();
+        let member = MeshMember { service: "own".into(), listens_on_loopback: true };
         let loopback = |port| Some(MeshDestination::Loopback { port });
-        let candidates = vec![instance(2), instance(4)];
+        let db = |port| {
+            Some(MeshDestination::Instances { candidates: vec![instance(2), instance(4)], port })
+        };
         let address = "192.0.2.1:443".parse().unwrap();
         for (to, expected) in [
-            ("10.212.0.3:5432", Some(MeshDestination::Instances { candidates, port: 5432 })),
+            ("10.212.0.3:5432", db(5432)),
+            ("127.0.0.1:6379", db(6379)),
+            ("127.0.0.1:7", loopback(7)),
             ("10.212.0.3:80", loopback(20_000)),
             ("127.0.0.1:20000", loopback(20_000)),
             ("127.0.0.1:22", loopback(22)),
@@ -238,7 +253,7 @@ mod tests {
         ] {
             let to = to.parse().unwrap();
             assert_eq!(
-                mesh_destination(&table, &target(&table, &caller, to), to),
+                mesh_destination(&table, &member, &target(&table, &caller, to), to),
                 expected,
                 "{to}"
             );

@@ -15,12 +15,16 @@ use crate::syn_queue::{SynQueue, Verdict};
 /// an unusual one above the ephemeral range.
 const RELAY: SocketAddrV4 = SocketAddrV4::new(*RESOLVER.ip(), 65_011);
 
-const SYSCTLS: [(&str, &str); 3] = [
+const SYSCTLS: [(&str, &str); 5] = [
     // As in Docker, any user may listen on any port.
     ("ipv4/ip_unprivileged_port_start", "0"),
     // Loopback delays no packets, so TIME-WAIT would only use up ports.
     ("ipv4/tcp_max_tw_buckets", "0"),
     ("netfilter/nf_conntrack_tcp_timeout_time_wait", "1"),
+    // A half-closed connection would lose its redirection after a quiet minute. This is the time
+    // that an established one gets.
+    ("netfilter/nf_conntrack_tcp_timeout_close_wait", "432000"),
+    ("netfilter/nf_conntrack_tcp_timeout_fin_wait", "432000"),
 ];
 
 /// The relay's sockets in the namespace, all non-blocking.
@@ -115,7 +119,12 @@ fn add_address_and_route(address: Ipv4Addr) -> io::Result<()> {
 fn rules(address: Ipv4Addr, listens_on_loopback: bool) -> String {
     let (refuse, redirect) = (Verdict::Refuse as u32, Verdict::Redirect as u32);
     let resolver = RESOLVER.ip();
-    let to_loopback = format!("-A OUTPUT -d {address} -p tcp -j DNAT --to-destination 127.0.0.1\n");
+    // A plain process sees its callers as loopback with or without the mesh. Redis requires that.
+    let to_loopback = format!(
+        "-A OUTPUT -d {address} -p tcp -j DNAT --to-destination 127.0.0.1
+-A POSTROUTING -s 10.212.0.0/16 -d 127.0.0.1 -p tcp -j SNAT --to-source 127.0.0.1
+"
+    );
     let incoming = if listens_on_loopback { &to_loopback } else { "" };
     format!(
         "*mangle

@@ -36,7 +36,7 @@ impl Network {
     pub fn start(spec: &NetworkSpec) -> io::Result<Self> {
         let server = SocketServer::bind(spec)?;
         let (address, listener) = (spec.address, server.listener.clone());
-        let listens_on_loopback = spec.mesh.as_ref().is_some_and(|mesh| mesh.listens_on_loopback);
+        let listens_on_loopback = spec.listens_on_loopback();
         let ((namespace_path, sockets), _) = spawn("namespace", move |started| {
             started(namespace::enter(address, listens_on_loopback)?);
             hand_out_sockets(&listener);

@@ -121,8 +121,8 @@ impl Relay {
             let table = table.current();
             let target = decision::target(table, &self.spec, syn.destination);
             let mesh = self.spec.mesh.as_ref();
-            let destination =
-                mesh.and_then(|_| decision::mesh_destination(table, &target, syn.destination));
+            let destination = mesh
+                .and_then(|mesh| decision::mesh_destination(table, mesh, &target, syn.destination));
             (target, destination)
         };
         let (mut connecting, flow) = (self.connecting.borrow_mut(), (syn.source, syn.destination));
@@ -181,16 +181,15 @@ impl Relay {
         let Some((mut destination, mesh)) = destination.zip(self.spec.mesh.as_ref()) else {
             return Ok(None);
         };
+        if to.ip().is_loopback() && !self.is_unused(to).await {
+            return Err(Verdict::Pass);
+        }
         match &mut destination {
             MeshDestination::Instances { candidates, .. } => {
                 self.rotate(candidates, to);
                 candidates.truncate(CANDIDATES_MAX);
             }
-            MeshDestination::Loopback { .. } => {
-                if to.ip().is_loopback() && !self.is_unused(to).await {
-                    return Err(Verdict::Pass);
-                }
-            }
+            MeshDestination::Loopback { .. } => {}
             MeshDestination::Outside { names, .. } => {
                 *names = self.names.borrow_mut().lookup(*to.ip());
                 let hosts = self.spec.hosts.iter().filter(|(_, it)| it.parse() == Ok(*to.ip()));

@@ -36,13 +36,19 @@ impl NetworkSpec {
     /// Returns the contents of the container's `/etc/hosts`.
     #[must_use]
     pub fn hosts_file(&self) -> String {
+        // Incoming connections use IPv4, so a process must not bind `localhost` to `::1`.
+        let ipv6_name = if self.listens_on_loopback() { "" } else { "localhost " };
         let mut text =
-            String::from("127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n");
+            format!("127.0.0.1\tlocalhost\n::1\t{ipv6_name}ip6-localhost ip6-loopback\n");
         for (name, value) in &self.hosts {
             let address = if value == HOST { &HOST_ADDRESS.to_string() } else { value };
             text += &format!("{address}\t{name}\n");
         }
         text + &format!("{}\t{}\n", self.address, self.hostname)
+    }
+
+    pub(crate) fn listens_on_loopback(&self) -> bool {
+        self.mesh.as_ref().is_some_and(|mesh| mesh.listens_on_loopback)
     }
 
     /// Returns whether the container may connect to all of the host's loopback ports.

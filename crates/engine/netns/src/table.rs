@@ -26,6 +26,10 @@ pub struct NetworkTable {
     /// The port of `$SYNOD_URL`, which is one of `loopback_ports`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_port: Option<u16>,
+    /// The address of the meshed process that has each fixed port. Without the mesh, the app's other
+    /// processes reach it on loopback.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub process_ports: BTreeMap<u16, Ipv4Addr>,
 }
 
 /// The addresses on the host at which the daemon serves Consul's API and DNS.

@@ -10,6 +10,7 @@ use synod_placement::{InstanceStatus, Phase};
 use synod_registry::AddressKey;
 use synod_spec::{App, Protocol, Service};
 
+use crate::container::is_meshed_sandbox;
 use crate::environment::AddressBook;
 
 pub(super) struct AppNetwork {
@@ -104,9 +105,29 @@ impl AppNetwork {
         let own_addresses = addresses.iter().filter(|(key, _)| key.app() == app.name);
         let loopback_ports =
             own_addresses.map(|(_, address)| address.port).chain(api_port).collect();
-        let services = services.collect();
-        Some(NetworkTable { services, loopback_ports, api_port, ..Default::default() })
+        let services: Vec<_> = services.collect();
+        let process_ports = process_ports(app, &services);
+        Some(NetworkTable {
+            services,
+            loopback_ports,
+            api_port,
+            process_ports,
+            ..Default::default()
+        })
     }
+}
+
+/// Returns the fixed ports that exactly one meshed process has, with the address of its service.
+fn process_ports(app: &App, entries: &[ServiceEntry]) -> BTreeMap<u16, Ipv4Addr> {
+    let mut owners = BTreeMap::new();
+    for entry in entries {
+        let service = entry.names.first().and_then(|name| app.services.get(name));
+        let ports = service.filter(|it| is_meshed_sandbox(it)).into_iter().flat_map(|it| &it.ports);
+        for number in ports.filter_map(|port| port.number) {
+            owners.entry(number).and_modify(|owner| *owner = None).or_insert(Some(entry.address));
+        }
+    }
+    owners.into_iter().filter_map(|(number, owner)| Some((number, owner?))).collect()
 }
 
 /// Returns the ports that go through the gateway. Each is also known by its stable number, which is
