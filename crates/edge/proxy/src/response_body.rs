@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use http::HeaderValue;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
 use crate::counters::GaugeGuard;
 use crate::deadline::RequestDeadline;
 use crate::drain_timer::DrainTimer;
-use crate::error_headers::grpc_truncation_trailers;
+use crate::error_headers::{GRPC_MESSAGE, GRPC_STATUS, grpc_truncation_trailers};
 use crate::gzip::GzipStream;
 use crate::link::ReaderLink;
 use crate::mesh::{REVOKED_MESSAGE, Revocation};
@@ -144,8 +145,7 @@ impl UpstreamBody {
         };
         if self.revocation.take_if(|it| it.as_mut().poll(cx).is_ready()).is_some() {
             self.lease = None;
-            report(&REVOKED_MESSAGE);
-            return Poll::Ready(Some(Err(REVOKED_MESSAGE.into())));
+            return Poll::Ready(Some(revocation_frame(self.has_grpc_trailers)));
         }
         let is_expired = self.deadline.as_ref().is_some_and(RequestDeadline::is_total_expired);
         match Pin::new(&mut self.inner).poll_frame(cx) {
@@ -241,6 +241,14 @@ impl Body for ProxyResponseBody {
             ResponseContent::Upstream(upstream) => upstream.inner.size_hint(),
         }
     }
+}
+
+/// Returns the end of a response that a changed rule of the mesh no longer allows.
+pub(crate) fn revocation_frame(is_grpc: bool) -> Result<Frame<Bytes>, ProxyBodyError> {
+    const PERMISSION_DENIED: &str = "7";
+    let trailers = [(GRPC_STATUS, PERMISSION_DENIED), (GRPC_MESSAGE, REVOKED_MESSAGE)];
+    let trailers = trailers.map(|(name, value)| (name, HeaderValue::from_static(value)));
+    is_grpc.then(|| Frame::trailers(trailers.into_iter().collect())).ok_or(REVOKED_MESSAGE.into())
 }
 
 /// Returns whether the endpoint reset this stream, as opposed to closing the connection.

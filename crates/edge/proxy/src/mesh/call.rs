@@ -134,7 +134,7 @@ impl GuardedCall {
         format!("no rule of the mesh lets {caller} make this call to {target}; see `synod why`")
     }
 
-    fn target_and_port(&self) -> (String, String) {
+    pub(super) fn target_and_port(&self) -> (String, String) {
         match &self.target {
             CallTarget::Meshed { name, port, .. } => (name.clone(), port.clone()),
             CallTarget::Outside { address, names, kind, .. } => {

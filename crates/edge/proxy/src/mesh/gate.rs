@@ -56,20 +56,20 @@ impl MeshGate {
         mut upstream: TcpStream,
         tasks: &Tasks,
     ) -> io::Result<()> {
-        match self.protocol {
-            UpstreamProtocol::Http1 => http1::relay(&self, client, upstream).await,
-            UpstreamProtocol::Http2 => Box::pin(http2::relay(self, client, upstream, tasks)).await,
-            UpstreamProtocol::Tcp => {
-                let result = self.copy(&mut client, &mut upstream).await;
-                // Truncated data must not look complete.
-                result.inspect_err(|_| {
-                    synod_sys::socket::reset_on_close(&upstream);
-                    if let ClientTransport::Plain(socket) = &client.transport {
-                        synod_sys::socket::reset_on_close(socket);
-                    }
-                })
+        let result = match self.protocol {
+            UpstreamProtocol::Http1 => http1::relay(&self, &mut client, &mut upstream).await,
+            UpstreamProtocol::Http2 => {
+                return Box::pin(http2::relay(self, client, upstream, tasks)).await;
             }
-        }
+            UpstreamProtocol::Tcp => self.copy(&mut client, &mut upstream).await,
+        };
+        // Truncated data must not look complete. TLS detects truncation by itself.
+        result.inspect_err(|_| {
+            synod_sys::socket::reset_on_close(&upstream);
+            if let ClientTransport::Plain(socket) = &client.transport {
+                synod_sys::socket::reset_on_close(socket);
+            }
+        })
     }
 
     /// Relays bytes without looking at them.

@@ -1,5 +1,6 @@
 //! Collects the rules and the instances of meshed apps.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use synod_mesh::{AppPolicy, MeshIdentity};
@@ -15,9 +16,9 @@ impl StoreMirror {
         let mut table = MeshTable::new(self.own_record().map_or(&self.node, |own| &own.name));
         for (name, record) in &self.apps {
             // On Kubernetes, the cluster's own mesh enforces the rules.
-            match AppPolicy::new(&record.app).filter(|_| !self.is_kubernetes) {
+            match self.policy(&record.app).filter(|_| !self.is_kubernetes) {
                 Some(policy) => {
-                    _ = table.apps.insert(name.clone(), self.meshed(&record.app, policy))
+                    table.apps.insert(name.clone(), self.meshed(&record.app, policy));
                 }
                 None => _ = table.unmeshed_apps.insert(name.clone()),
             }
@@ -27,6 +28,20 @@ impl StoreMirror {
             table.node_hosts.extend(hosts);
         }
         table
+    }
+
+    /// A removed service keeps its derived rules until it has stopped, so that it can finish its work.
+    fn policy(&self, app: &App) -> Option<AppPolicy> {
+        app.mesh.as_ref()?;
+        let mut app = Cow::Borrowed(app);
+        let name = app.name.clone();
+        let from_first = self.jobs.range((name.clone(), String::new())..);
+        for ((_, service), job) in from_first.take_while(|(key, _)| key.0 == name) {
+            if !app.services.contains_key(service) {
+                app.to_mut().services.insert(service.clone(), job.spec.clone());
+            }
+        }
+        AppPolicy::new(&app)
     }
 
     fn meshed(&self, app: &App, policy: AppPolicy) -> MeshedApp {

@@ -27,28 +27,38 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn relay(
     gate: &MeshGate,
-    client: ClientStream,
-    mut upstream: TcpStream,
+    client: &mut ClientStream,
+    upstream: &mut TcpStream,
 ) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (from_upstream, to_upstream) = upstream.split();
     // A response may last for any time, so the last request stays subject to the rules.
-    let current = Arc::new(Mutex::new(gate.call.clone()));
+    let current =
+        Arc::new(Mutex::new(LastRequest { call: gate.call.clone(), is_uploading: false }));
     let last = current.clone();
-    let revoked = gate.proxy.mesh.wait_for_rules(move |mesh| mesh.is_denied(&last.lock()));
+    let revoked = gate.proxy.mesh.wait_for_rules(move |mesh| mesh.is_denied(&last.lock().call));
     let (switched_tx, switched_rx) = oneshot::channel();
     let refusal = tokio::select! {
         biased;
         () = revoked => return Err(io::ErrorKind::PermissionDenied.into()),
-        result = relay_responses(from_upstream, &mut to_client, switched_tx) => result.map(|()| None),
-        result = relay_requests(gate, &current, &mut from_client, to_upstream, switched_rx) => result.map(Some),
+        result = relay_responses(from_upstream, &mut to_client, switched_tx) => match result {
+            // A server that responds early and closes resets the connection.
+            Err(error) if !current.lock().is_uploading => return Err(error),
+            _ => None,
+        },
+        result = relay_requests(gate, &current, &mut from_client, to_upstream, switched_rx) => Some(result?),
     };
-    let response = refusal?.map(|cause| closing_response(&cause)).unwrap_or_default();
-    to_client.write_all(&response).await?;
+    to_client.write_all(&refusal.map(|cause| closing_response(&cause)).unwrap_or_default()).await?;
     to_client.shutdown().await?;
-    timeout(LINGER_TIMEOUT, tokio::io::copy(&mut from_client, &mut tokio::io::sink()))
-        .await?
-        .map(drop)
+    let _ =
+        timeout(LINGER_TIMEOUT, tokio::io::copy(&mut from_client, &mut tokio::io::sink())).await;
+    Ok(())
+}
+
+struct LastRequest {
+    call: GuardedCall,
+    /// Whether the instance has yet to receive the end of the body.
+    is_uploading: bool,
 }
 
 /// Returns the reason for which a request is refused. Never returns after the client's last byte.
@@ -57,7 +67,7 @@ pub(super) async fn relay(
 /// not tell a later 101 from a body that the caller has chosen.
 async fn relay_requests(
     gate: &MeshGate,
-    current: &Mutex<GuardedCall>,
+    current: &Mutex<LastRequest>,
     mut client: impl AsyncRead + Unpin,
     mut upstream: impl AsyncWrite + Unpin,
     switched: oneshot::Receiver<bool>,
@@ -73,7 +83,7 @@ async fn relay_requests(
         if let Some(size @ 1..) = size {
             if is_head {
                 match admit_head(gate, &input[..size], &mut output) {
-                    Ok(call) => *current.lock() = call,
+                    Ok(call) => current.lock().call = call,
                     Err(cause) => return Ok(cause),
                 }
             } else {
@@ -82,20 +92,21 @@ async fn relay_requests(
             input.advance(size);
             continue;
         }
+        current.lock().is_uploading = !inspector.is_between_requests() && switched.is_some();
         // A server may respond and close before it has read the whole request.
         if upstream.write_all(&output).await.is_err() {
             break;
         }
         output.clear();
         if size.is_none() {
-            let is_switched = match switched.take().filter(|_| inspector.head_count() == 1) {
+            let is_switched = match switched.take_if(|_| inspector.head_count() == 1) {
                 Some(switched) => switched.await == Ok(true),
                 None => false,
             };
             if is_switched {
-                inspector.accept_upgrade()
+                inspector.accept_upgrade();
             } else {
-                inspector.decline_upgrade()
+                inspector.decline_upgrade();
             }
             continue;
         }

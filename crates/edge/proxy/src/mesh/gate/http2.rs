@@ -7,14 +7,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use http_body::{Body, Frame};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use synod_routing::{has_grpc_trailers, is_grpc};
+use synod_routing::{ErrorCause, has_grpc_trailers, is_grpc};
 use synod_task::Tasks;
 use tokio::net::TcpStream;
 
@@ -29,7 +29,7 @@ use crate::outbound::is_unprocessed;
 use crate::pool::{CONNECTION_WINDOW, STREAM_WINDOW, http2_builder};
 use crate::request_body::RequestBody;
 use crate::reserved_headers::ReservedHeaders;
-use crate::response_body::{ProxyBodyError, ResponseContent, is_reset};
+use crate::response_body::{ProxyBodyError, ResponseContent, is_reset, revocation_frame};
 use crate::spawner::Http2Spawner;
 
 pub(super) async fn relay(
@@ -49,13 +49,14 @@ pub(super) async fn relay(
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .serve_connection(TokioIo::new(client), service);
-    let (mut server, mut upstream) = (pin!(server), pin!(upstream));
+    // The block drops the finished connection, which would otherwise queue later requests forever.
+    let (mut server, mut upstream) = (pin!(server), pin!(async { drop(upstream.await) }));
     let (mut is_closed, mut is_cancelled) = (false, false);
     loop {
         tokio::select! {
             biased;
             result = server.as_mut() => return result.map_err(io::Error::other),
-            _ = upstream.as_mut(), if !is_closed => is_closed = true,
+            () = upstream.as_mut(), if !is_closed => is_closed = true,
             () = tasks.cancelled(), if !is_cancelled => is_cancelled = true,
         }
         server.as_mut().graceful_shutdown();
@@ -69,37 +70,50 @@ async fn forward(
     request: Request<Incoming>,
 ) -> Result<Response<GateBody>, ProxyBodyError> {
     let (mut parts, body) = request.into_parts();
+    let grpc_type = parts.headers.get(CONTENT_TYPE).filter(|it| is_grpc(it.as_bytes())).cloned();
     let call = match gate.admit_request(parts.method.clone(), parts.uri.path()) {
         Ok(call) => call,
-        Err(cause) => {
-            let grpc_content_type =
-                parts.headers.remove(CONTENT_TYPE).filter(|it| is_grpc(it.as_bytes()));
-            let options = ErrorResponseOptions { grpc_content_type, ..Default::default() };
-            return Ok(error_response(&cause, options).map(|content| match content {
-                ResponseContent::Local(bytes) => GateBody::Local(bytes),
-                ResponseContent::Upstream(_) => GateBody::Local(None),
-            }));
-        }
+        Err(cause) => return Ok(local_response(&cause, grpc_type)),
     };
     let ((body, progress), reserved) = (RequestBody::new(body), ReservedHeaders::of_mesh());
     reserved.strip(&mut parts.headers);
     progress.reserve_trailers(reserved);
     parts.headers.insert(CALLER, header_value(&call.caller));
+    let failed = |reason: String| {
+        let (service, instance) = (gate.call.target_and_port().0, "the instance".to_owned());
+        ErrorCause::UpstreamFailed { service, instance, reason }
+    };
     let mut revocation = gate.revocation(call);
     let result = tokio::select! {
         biased;
         result = sender.try_send_request(Request::from_parts(parts, body)) => result,
-        () = &mut revocation => return Err(REVOKED_MESSAGE.into()),
+        () = &mut revocation => return Ok(local_response(&failed(REVOKED_MESSAGE.into()), grpc_type)),
     };
-    let response = result.map_err(|mut error| -> ProxyBodyError {
-        if error.take_message().is_some() || is_unprocessed(error.error()) {
-            return h2::Error::from(h2::Reason::REFUSED_STREAM).into();
+    let response = match result {
+        Ok(response) => response,
+        Err(error) if error.message().is_some() || is_unprocessed(error.error()) => {
+            return Err(h2::Error::from(h2::Reason::REFUSED_STREAM).into());
         }
-        error.into_error().into()
-    })?;
+        // gRPC clients would report a reset as INTERNAL, which they do not retry.
+        Err(error) if grpc_type.is_some() && !is_reset(error.error()) => {
+            return Ok(local_response(&failed(error.error().to_string()), grpc_type));
+        }
+        Err(error) => return Err(error.into_error().into()),
+    };
     let content_type = response.headers().get(CONTENT_TYPE);
     let is_grpc = content_type.is_some_and(|it| has_grpc_trailers(it.as_bytes()));
     Ok(response.map(|body| GateBody::Upstream { body, revocation, is_grpc }))
+}
+
+fn local_response(
+    cause: &ErrorCause,
+    grpc_content_type: Option<HeaderValue>,
+) -> Response<GateBody> {
+    let options = ErrorResponseOptions { grpc_content_type, ..Default::default() };
+    error_response(cause, options).map(|content| match content {
+        ResponseContent::Local(bytes) => GateBody::Local(bytes),
+        ResponseContent::Upstream(_) => GateBody::Local(None),
+    })
 }
 
 enum GateBody {
@@ -122,7 +136,7 @@ impl Body for GateBody {
         };
         if revocation.as_mut().poll(cx).is_ready() {
             *this = Self::Local(None);
-            return Poll::Ready(Some(Err(REVOKED_MESSAGE.into())));
+            return Poll::Ready(Some(revocation_frame(is_grpc)));
         }
         Poll::Ready(ready!(Pin::new(body).poll_frame(cx)).map(|frame| match frame {
             Err(error) if is_grpc && !is_reset(&error) => {

@@ -254,3 +254,33 @@ async fn drain_waits_for_calls_in_the_mesh() {
         assert_eq!(tokio::join!(mesh.get_as("web", "/"), drain).0.0, 200);
     }
 }
+
+#[tokio::test]
+async fn stream_is_refused_after_the_instance_has_closed_its_connection() {
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    // Stream 1, with END_STREAM and END_HEADERS: GET http://h/
+    const REQUEST: &[u8] = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01h";
+    const RST_STREAM: u8 = 3;
+    const GOAWAY: u8 = 7;
+    let stock = scripted_endpoint(|_, mut socket| async move {
+        read_until(&mut socket, "SM").await;
+    });
+    let stock = stock.await;
+    let mesh = TestMesh::start("grpc", stock, json!([{"caller": "web"}])).await;
+    let connect = format!("CONNECT instance shop/stock stock-1-1 {}", stock.port());
+    let (_, mut tunnel) = mesh.open_tunnel(0, "shop/web", &connect).await;
+    let read_frame = async |tunnel: &mut TlsStream<TcpStream>, kind| loop {
+        let mut head = [0; 9];
+        with_timeout(tunnel.read_exact(&mut head)).await.unwrap();
+        let mut payload = vec![0; head[2].into()];
+        tunnel.read_exact(&mut payload).await.unwrap();
+        if head[3] == kind {
+            return payload;
+        }
+    };
+    tunnel.write_all(PREFACE).await.unwrap();
+    read_frame(&mut tunnel, GOAWAY).await;
+    tunnel.write_all(REQUEST).await.unwrap();
+    let refused = u32::from(h2::Reason::REFUSED_STREAM).to_be_bytes();
+    assert_eq!(read_frame(&mut tunnel, RST_STREAM).await, refused);
+}
