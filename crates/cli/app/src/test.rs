@@ -289,7 +289,8 @@ async fn run_when_ready(
         .env("SYNOD_DATA_DIR", session.data_dir.path())
         .env_remove("SYNOD_GATEWAY_LISTEN")
         .env_remove("SYNOD_LISTEN_CONSUL")
-        .env_remove("SYNOD_LISTEN_DNS");
+        .env_remove("SYNOD_LISTEN_DNS")
+        .env_remove("SYNOD_LISTEN_XDS");
     let status = child_command::run(command, watchdog, interrupts, &session.terminal).await?;
     Ok(status.map_or(TestOutcome::Interrupted, TestOutcome::Exited))
 }

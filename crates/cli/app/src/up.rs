@@ -321,6 +321,7 @@ async fn apply(
     let reruns = session
         .with_retry(async || rerun_lost_tasks(session, &client, &local, &mut request).await)
         .await?;
+    let mesh_note = synod_diagnose::mesh::enforcement_note(&client, &request.apply.app).await;
     pending_down::cancel(data_dir, &selected.name)?;
     // Only tests set `orphan_after_ms`. After a real `synod up`, the data directory no longer
     // counts as used only for tests.
@@ -335,6 +336,7 @@ async fn apply(
     let referenced_variables = caller_env::referenced_variables(&request.apply.app);
     plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
     add_secret_notes(&request, &mut plan);
+    plan.notes.extend(mesh_note);
     terminal.info(&plan.to_string());
     let App { configs, secrets, .. } = &request.apply.app;
     // Other apps keep the output of earlier versions.

@@ -104,12 +104,23 @@ fn slow_request_cause(facts: &SystemFacts, service: &ServiceFacts) -> Option<Cau
 }
 
 fn rejected_config_cause((object, reason): &(String, String)) -> Cause {
+    let (problem, remedy) = match object.split_once(" for xDS client ") {
+        Some((resources, client)) => (
+            format!("xDS client {client} rejected {resources}"),
+            "it keeps its previous configuration; correct the client or the route, and check with \
+             `synod xds status`",
+        ),
+        None => (
+            format!("the gateway rejected {object}"),
+            "correct it in the manifest, and run `synod up`",
+        ),
+    };
     Cause {
         app: None,
         service: None,
         rule: "rejected",
-        problem: format!("the gateway rejected {object}"),
+        problem,
         reasons: vec![Reason::new(reason.clone(), "synod ps")],
-        remedy: "correct it in the manifest, and run `synod up`".into(),
+        remedy: remedy.into(),
     }
 }

@@ -44,6 +44,7 @@ pub use line_kind::is_status_report;
 pub use mesh::{RuleReview, RuleSuggestion, SuggestedList, deciding_app};
 pub use output::{explain_line, matches_rule, taken_port};
 pub use response::{MESH_DENIED, diagnose_response};
+pub use rules::CONNECTION_FAILED;
 pub use rules::UNKNOWN;
 pub use trace::{
     RequestSpan, RequestTrace, SLOW_MS, SpanException, SpanRole, TraceLogLine, WorkItem,

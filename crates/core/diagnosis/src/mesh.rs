@@ -45,6 +45,12 @@ impl<'a> RuleReview<'a> {
             .is_err_and(|denial| denial.reason == edge.reason || self.check(key, false).is_err())
     }
 
+    /// Returns the current rule that denies the calls.
+    #[must_use]
+    pub fn reason(&self, key: &EdgeKey) -> Option<String> {
+        Some(self.check(key, true).err()?.reason)
+    }
+
     /// With `assume_worst`, a host is a node, and a call without a request is a raw connection.
     fn check(&self, key: &EdgeKey, assume_worst: bool) -> Result<(), Denial> {
         let Some(caller) = MeshIdentity::parse(&key.caller) else { return Ok(()) };

@@ -24,7 +24,8 @@ pub(crate) const UNKNOWN_REMEDY: &str =
     "read the service's logs from that time; make it log its errors, ideally with the trace id";
 
 pub(crate) const DISK_FULL: &str = "disk-full";
-pub(crate) const CONNECTION_FAILED: &str = "nobody-listens";
+/// The rule for an outgoing connection that was refused or closed.
+pub const CONNECTION_FAILED: &str = "nobody-listens";
 pub(crate) const PORT_TAKEN: &str = "port-taken";
 pub(crate) const OUT_OF_MEMORY: &str = "out-of-memory";
 pub(crate) const SLOW_QUERY: &str = "slow-query";

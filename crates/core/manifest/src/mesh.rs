@@ -56,7 +56,14 @@ pub(crate) fn read_mesh(
     for service in root.get("service").map(TomlNode::entries).unwrap_or_default() {
         if let Some(entry) = service.node.entry("egress") {
             check_enabled(entry);
-            mesh.egress.insert(service.key.clone(), read_list(reader, &entry.node, parse_egress));
+            let rules = read_list(reader, &entry.node, |text| match parse_egress(text)? {
+                rule if rule.host != "localhost" && outline.services.contains_key(&*rule.host) => {
+                    let help = "egress lists outside hosts; add the service to needs instead";
+                    Err((format!("{:?} is a service of this app", rule.host), help.to_owned()))
+                }
+                rule => Ok(rule),
+            });
+            mesh.egress.insert(service.key.clone(), rules);
         }
         if mode.is_some() {
             check_isolation(reader, outline, service);
@@ -113,7 +120,7 @@ impl AllowReader<'_> {
         let service = self.outline.services.get(target.as_str());
         let known = match target.strip_prefix("route.") {
             Some(route) => self.check_name("route", route),
-            None => service.map(drop).ok_or_else(|| self.outline.unknown_service(&target)),
+            None => service.map(drop).ok_or_else(|| self.unknown_service(&target)),
         };
         if let Err((message, help)) = known {
             self.reader.report_at(&entry.key_span, &entry.node.path, message, Some(help));
@@ -131,6 +138,9 @@ impl AllowReader<'_> {
         let invalid = |message: String| (message, RULE_HELP.to_owned());
         let mut words = text.split_whitespace().peekable();
         let caller = words.next().ok_or_else(|| invalid("the rule is empty".into()))?;
+        if let Some((caller, port)) = caller.split_once(':') {
+            return Err(invalid(format!("a space must precede the port: \"{caller} :{port}\"")));
+        }
         self.check_caller(caller)?;
         let mut rule = AllowRule { caller: caller.to_owned(), ..AllowRule::default() };
         let Some(service) = service else {
@@ -144,7 +154,7 @@ impl AllowReader<'_> {
         match *words.collect::<Vec<_>>() {
             [] => return Ok(rule),
             [methods, path] => {
-                let methods = methods.split(',').filter(|_| methods != "*").map(parse_method);
+                let methods = methods.split(',').filter(|_| methods != "*").map(parse_rule_method);
                 let not_methods = |_| invalid(format!("{text:?} has no list of methods, or *"));
                 rule.methods = methods.collect::<Result<_, _>>().map_err(not_methods)?;
                 rule.path = Some(parse_path(path)?);
@@ -174,12 +184,20 @@ impl AllowReader<'_> {
                 "a process outside the mesh calls as node.NAME, or through a route".to_owned(),
             )),
             None if caller == "*" || self.outline.services.contains_key(caller) => Ok(()),
-            None if is_name(caller) => Err(self.outline.unknown_service(caller)),
+            None if is_name(caller) => Err(self.unknown_service(caller)),
             Some(("node" | "route" | "saga" | "subscription", "*")) => Ok(()),
             Some(("node", name)) if !name.is_empty() && name.bytes().all(is_node) => Ok(()),
             Some((kind @ ("route" | "saga" | "subscription"), name)) => self.check_name(kind, name),
             _ => invalid(),
         }
+    }
+
+    fn unknown_service(&self, name: &str) -> RuleError {
+        let (message, help) = self.outline.unknown_service(name);
+        let is_declared =
+            |kind: &&str| self.root.get(kind).is_some_and(|it| it.get(name).is_some());
+        let kind = ["route", "saga", "subscription"].into_iter().find(is_declared);
+        (message, kind.map_or(help, |kind| format!("write {kind}.{name} for the {kind}")))
     }
 
     fn check_name(&self, kind: &str, name: &str) -> Result<(), RuleError> {
@@ -200,11 +218,17 @@ fn resolve_port(service: &OutlineService<'_>, text: &str) -> Result<String, Rule
     Ok(declared.map_or_else(|| number.to_string(), |declared| declared.port.name.clone()))
 }
 
+/// Refuses what other tools write for several methods, which would match no request.
+fn parse_rule_method(text: &str) -> Result<String, String> {
+    let method = parse_method(text)?;
+    if method.contains('|') || matches!(&*method, "ALL" | "ANY") { Err(method) } else { Ok(method) }
+}
+
 fn parse_path(path: &str) -> Result<String, RuleError> {
     let is_literal = |segment: &str| {
         let is_plain =
             |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()+,=:@".contains(&byte);
-        segment.bytes().all(is_plain) && !matches!(segment, "." | "..")
+        segment.bytes().all(is_plain) && !matches!(segment, "." | "..") && !segment.starts_with(':')
     };
     let mut segments = path.strip_suffix("/**").unwrap_or(path).split('/');
     if path.starts_with('/')

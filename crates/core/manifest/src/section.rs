@@ -200,9 +200,11 @@ fn check_key(reader: &ManifestReader<'_>, entry: &TomlEntry, keys: &SectionKeys)
         path if path.starts_with("service.") && key == "schedule" => {
             "[schedule.NAME] publishes an event at set times, and a [subscription.NAME] sends it to a service".to_owned()
         }
-        path if path.starts_with("service.") && key == "mesh" => {
-            "mesh applies to the whole app; write it below the app's name".to_owned()
+        _ if key == "mesh" => "mesh applies to the whole app; write it below the app's name".to_owned(),
+        path if path.starts_with("service.") && key == "allow" => {
+            "list a service's callers in the table [allow]: NAME = [\"CALLER\"]".to_owned()
         }
+        "egress" => "egress is a key of [service.NAME]".to_owned(),
         path if path.starts_with("secret.") && key == "value" => {
             "a manifest never holds a secret's value: use env, file, generate or `synod secret set`".to_owned()
         }

@@ -50,8 +50,10 @@ fn review(app: &App, others: &[App], edges: Vec<MeshEdge>) -> MeshReport {
     let others: Vec<_> = others.iter().filter_map(RuleReview::new).collect();
     let mut suggestion = own.as_ref().map(|own| own.suggest(&edges)).unwrap_or_default();
     let mut calls = Vec::new();
-    for edge in edges {
+    for mut edge in edges {
         let denying = own.iter().chain(&others).find(|review| review.still_denies(&edge));
+        // The rule may have changed since the last call.
+        edge.reason = denying.and_then(|review| review.reason(&edge.key)).unwrap_or(edge.reason);
         if denying.is_some() && deciding_app(&edge.key) != Some(&app.name) {
             suggestion.skip_foreign(&edge.key);
         }

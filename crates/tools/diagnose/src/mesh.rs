@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use synod_api::{MeshCalls, MeshReport, MeshReportMode, MeshVerdict};
 use synod_client::AdminClient;
-use synod_diagnosis::{Cause, MESH_DENIED, Reason};
+use synod_diagnosis::{CONNECTION_FAILED, Cause, MESH_DENIED, Reason, RuleReview};
+use synod_mesh::{EdgeKey, EdgeVerdict, MeshEdge};
+use synod_spec::{App, MeshMode};
 
 use crate::why::RECENT_WINDOW;
 
@@ -34,6 +36,10 @@ pub(crate) async fn add(
                 && denial.service.is_some()
                 && (&cause.app, &cause.service) == (&denial.app, &denial.service)
         };
+        for cause in causes.iter_mut().filter(|it| of_caller(it) && it.rule == CONNECTION_FAILED) {
+            "the mesh has denied calls of this service; check those first"
+                .clone_into(&mut cause.remedy);
+        }
         causes.insert(causes.iter().position(of_caller).unwrap_or(causes.len()), denial);
     }
 }
@@ -48,6 +54,25 @@ pub async fn audit_note(client: &AdminClient, app: &str) -> Option<String> {
     let report = client.app(app).show_mesh().await.ok()?;
     let calls = count(recent(&report, MeshVerdict::WouldDeny))?;
     Some(format!("note: the mesh would have denied {calls}; `synod mesh status {app}` lists them"))
+}
+
+/// Returns a warning if `app` ends an audit, and lacks rules for calls that the audit has seen.
+pub async fn enforcement_note(client: &AdminClient, app: &App) -> Option<String> {
+    app.mesh.as_ref().filter(|mesh| mesh.mode == MeshMode::Enforce)?;
+    let report = client.app(&app.name).show_mesh().await.ok();
+    let report = report.filter(|report| report.mode == MeshReportMode::Audit)?;
+    let review = RuleReview::new(app)?;
+    let denied = recent(&report, MeshVerdict::WouldDeny).filter(|calls| {
+        let MeshCalls { caller, target, port, request, reason, .. } = (*calls).clone();
+        let key = EdgeKey { caller, target, port, request, verdict: EdgeVerdict::WouldDeny };
+        review.still_denies(&MeshEdge { key, reason, ..MeshEdge::default() })
+    });
+    Some(format!(
+        "warning: the audit has recently seen {} that these rules deny; `synod mesh suggest {}` \
+         prints the missing rules",
+        count(denied)?,
+        app.name
+    ))
 }
 
 fn summarize(report: &MeshReport) -> Option<String> {
@@ -123,9 +148,12 @@ fn denial(edges: &[&MeshCalls]) -> Cause {
         Reason { text, at_ms: Some(calls.last_ms), command }
     });
     let list = if newest.is_egress() { "`egress`" } else { "`[allow]`" };
-    let remedy = match &newest.missing_rule {
-        Some(rule) => format!(
-            "if the call is intended, {list} needs \"{rule}\"; `synod mesh suggest {app}` prints \
+    let missing = edges.iter().take(EVIDENCE_MAX).filter_map(|calls| calls.missing_rule.as_ref());
+    let mut missing = Vec::from_iter(missing.map(|rule| format!("\"{rule}\"")));
+    missing.dedup();
+    let remedy = match (!missing.is_empty()).then(|| missing.join(" and ")) {
+        Some(rules) => format!(
+            "if the call is intended, {list} needs {rules}; `synod mesh suggest {app}` prints \
              the whole list"
         ),
         None => format!(

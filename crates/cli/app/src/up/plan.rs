@@ -57,6 +57,7 @@ pub(super) async fn run(
         }
         let mut plan = fetch_plan(session, &mut request).await?;
         add_secret_notes(&request, &mut plan);
+        plan.notes.extend(synod_diagnose::mesh::enforcement_note(&data_dir.client(), &app).await);
         plan
     } else {
         config_sources::check_keys(&app, &request.configs, terminal)?;

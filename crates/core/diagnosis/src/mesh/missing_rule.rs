@@ -49,6 +49,8 @@ impl RuleReview<'_> {
         let caller = MeshIdentity::parse(&key.caller).ok_or("the caller has no identity")?;
         let (app, name) = (self.app, caller.name());
         let is_valid = match caller.kind() {
+            // A single machine gets another name when it joins a cluster.
+            IdentityKind::Node if name == "local" => return Ok("node.*".to_owned()),
             IdentityKind::Node => true,
             kind if caller.app() != Some(&app.name) => kind == IdentityKind::Service,
             IdentityKind::Route => self.has_route(name),
@@ -75,15 +77,18 @@ fn port_name(service: &Service, port: &str) -> Result<String, &'static str> {
 }
 
 fn check_method(method: &str) -> Result<String, &'static str> {
-    let is_valid = !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase());
+    let is_valid = !method.is_empty()
+        && method.bytes().all(|byte| byte.is_ascii_uppercase())
+        && !matches!(method, "ALL" | "ANY");
     is_valid.then(|| method.to_owned()).ok_or("no rule can name this method")
 }
 
 /// Returns the path with `*` for each id.
 fn path_pattern(path: &str) -> Option<String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()+,=:@".contains(&byte);
-    let is_literal =
-        |segment: &str| segment.bytes().all(is_plain) && !matches!(segment, "." | "..");
+    let is_literal = |segment: &str| {
+        segment.bytes().all(is_plain) && !matches!(segment, "." | "..") && !segment.starts_with(':')
+    };
     let is_id = |segment: &str| match segment.len() {
         0 => false,
         1..HEX_ID_LEN_MIN => segment.bytes().all(|byte| byte.is_ascii_digit()),

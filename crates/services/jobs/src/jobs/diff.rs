@@ -77,6 +77,7 @@ impl AppDiff {
         diff.diff_routes(apply, old);
         diff.plan.notes.extend(access::notes(old.map(|old| &old.app), &apply.app));
         old.inspect(|old| mesh::add_changes(&mut diff.plan, &old.app, &apply.app));
+        diff.plan.notes.extend(mesh::lockout_notes(&apply.app));
         diff.plan.notes.extend(mesh::closed_urls_note(&apply.app).filter(|_| !apply.on_save));
         // Write the record even if only jobs change, because concurrent writers detect new jobs by
         // its revision.

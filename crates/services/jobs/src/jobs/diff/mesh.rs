@@ -1,6 +1,6 @@
 //! Compares an app's mesh settings, including the rules that its manifest implies.
 
-use synod_mesh::{TargetRules, effective_rules};
+use synod_mesh::{IdentityKind, MeshIdentity, TargetRules, effective_rules};
 use synod_spec::{AllowRule, App, Kind, MeshMode, Protocol};
 
 use crate::plan::{ApplyPlan, PlanChange, PlanRow, PlanTarget};
@@ -57,6 +57,29 @@ pub(super) fn closed_urls_note(app: &App) -> Option<String> {
             names.join(", ")
         )
     })
+}
+
+/// Returns a note on each route, saga and subscription that `[allow]` keeps from its own target.
+pub(super) fn lockout_notes(app: &App) -> Vec<String> {
+    let Some(mesh) = app.mesh.as_ref().filter(|mesh| !mesh.allow.is_empty()) else {
+        return Vec::new();
+    };
+    let mut notes = Vec::new();
+    for (target, derived) in effective_rules(&App { mesh: None, ..app.clone() }) {
+        let Some(listed) = mesh.allow.get(&target) else { continue };
+        let is_locked_out = |rule: &&AllowRule| {
+            MeshIdentity::parse(&format!("{}/{}", app.name, rule.caller)).is_some_and(|caller| {
+                caller.kind() != IdentityKind::Service
+                    && !listed.iter().any(|rule| caller.matches(&app.name, &rule.caller))
+            })
+        };
+        let callers = derived.rules.iter().filter(is_locked_out).map(|rule| &rule.caller);
+        notes.extend(
+            callers.map(|it| format!("allow.{target} does not list {it}, which calls {target}")),
+        );
+    }
+    notes.dedup();
+    notes
 }
 
 fn describe_switch(old: Option<MeshMode>, new: Option<MeshMode>) -> &'static str {
@@ -131,6 +154,16 @@ mod tests {
             add_changes(&mut plan, &app(old), &app(new));
             assert!(plan.to_string().contains(expected), "{old} to {new}: {plan}");
         }
+    }
+
+    #[test]
+    fn notes_a_route_that_its_target_denies() {
+        let notes = |rules| lockout_notes(&app(&format!("ON; route.site.to = 'db'; {rules}")));
+        assert_eq!(
+            notes("allow.db = ['web']"),
+            ["allow.db does not list route.site, which calls db"]
+        );
+        assert!(notes("allow.db = ['route.* GET /']").is_empty() && notes("").is_empty());
     }
 
     #[test]
