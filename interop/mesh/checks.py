@@ -277,6 +277,24 @@ class Checks(MeshCase):
         self.assertEqual(self.ask("partner/teller", "describe")["env"]["VERSION"], "2")
         self.assert_blocked("bank/teller", url)
 
+    def test_release_keeps_the_derived_rules_of_old_instances_and_requests(self) -> None:
+        def manifest(client: str, to: str) -> str:
+            services = self.service("client", 1, client, "roll") + self.service("server", 2, app="roll")
+            return f'mesh = true\nroute.site = {{ host = "site.localhost", to = "{to}" }}\n{services}'
+
+        site = f"http://site.localhost:{GATEWAY_PORT}"
+        self.up(manifest('needs = ["server"]', "server"), "roll")
+        self.addCleanup(self.cli, "down", "roll")
+        self.wait_for_outcome("roll/client", "http://server:8000/", "allowed")
+        self.wait_for_outcome(self.nodes[0], site, "allowed")
+        self.ask(self.nodes[0], "open_stream", site)
+        with self.assertRaises(AssertionError):
+            self.up(manifest("", "client").replace("python3 peer.py", "false", 1), "roll")
+        self.assert_allowed("roll/client", "http://server:8000/")
+        self.up(manifest("", "client"), "roll")
+        self.wait_for_outcome("roll/client", "http://server:8000/", "denied")
+        self.assertTrue(self.ask(self.nodes[0], "is_flowing", site))
+
     def test_restarted_daemon_keeps_calls_and_rules(self) -> None:
         self.ask("bank/teller", "open_stream", "tcp://vault:8002")
         with self.load("bank/teller", ["http://vault:8000/", "$VAULT_URL/", "tcp://vault:8002"]) as wait_for_calls:

@@ -7,12 +7,14 @@ mod edge;
 mod egress;
 mod identity;
 mod policy;
+mod retired;
 mod rules;
 
 pub use edge::{EdgeKey, EdgeLog, EdgeVerdict, MeshEdge};
 pub use egress::{HostKind, OutsideHost};
 pub use identity::{IdentityKind, MeshIdentity};
 pub use policy::{AppPolicy, CallKind, Denial, MeshCall};
+pub use retired::{RetiredRule, retire_rules};
 pub use rules::{TargetRules, effective_rules};
 
 /// The request header in which a service receives its caller's [`MeshIdentity`].

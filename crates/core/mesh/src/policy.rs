@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use synod_routing::{as_forwarded, normalize};
 use synod_spec::{AllowRule, App, EgressRule, MeshMode};
 
-use crate::{MeshIdentity, OutsideHost, TargetRules, effective_rules, egress};
+use crate::{MeshIdentity, OutsideHost, RetiredRule, TargetRules, effective_rules, egress};
 
 /// The most rules that a denial quotes.
 const QUOTED_MAX: usize = 8;
@@ -67,6 +67,15 @@ impl AppPolicy {
             egress: mesh.egress.clone(),
             opens_host: opens_host.map(|service| service.name.clone()).collect(),
         })
+    }
+
+    /// Applies `retired` too, unless `[allow]` lists its target.
+    pub fn add(&mut self, retired: &RetiredRule) {
+        let derived = || TargetRules { is_derived: true, rules: Vec::new() };
+        let target = self.targets.entry(retired.target.clone()).or_insert_with(derived);
+        if target.is_derived && !target.rules.contains(&retired.rule) {
+            target.rules.push(retired.rule.clone());
+        }
     }
 
     /// # Errors

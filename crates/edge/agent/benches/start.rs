@@ -134,6 +134,7 @@ async fn declare_app(store: &MemoryStore) {
         orphan_after_ms: Some(1000),
         generation: 1,
         state: AppState::Run,
+        retired_rules: Vec::new(),
     };
     let job = Job {
         app: "bench".into(),

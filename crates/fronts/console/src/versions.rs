@@ -160,6 +160,7 @@ pub(crate) mod tests {
             orphan_after_ms: None,
             generation: 1,
             state: AppState::Run,
+            retired_rules: Vec::new(),
         }
     }
 

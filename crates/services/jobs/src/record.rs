@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use synod_mesh::RetiredRule;
 use synod_spec::App;
 
 use crate::Sources;
@@ -21,6 +22,8 @@ pub struct AppRecord {
     /// Advanced by each apply that changed something.
     pub generation: u64,
     pub state: AppState,
+    /// The mesh's derived rules that old instances, requests and sagas may still need.
+    pub retired_rules: Vec<RetiredRule>,
 }
 
 /// The desired state of an app.

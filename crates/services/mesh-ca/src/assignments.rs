@@ -8,7 +8,6 @@ use synod_jobs::keys::{self, ObjectKey};
 use synod_mesh::{IdentityKind, MeshIdentity};
 use synod_nodes::NodeRole;
 use synod_placement::Instance;
-use synod_spec::App;
 use synod_store::KeyValue;
 
 /// The meshed apps, and the instances of one node. A node follows them with watches, and a server
@@ -36,7 +35,7 @@ impl NodeAssignments {
         for (_, kv) in update.changes() {
             let Some(ObjectKey::App { app: name }) = ObjectKey::parse(&kv.key) else { continue };
             match meshed_app(kv) {
-                Some(app) => self.apps.insert(name.to_owned(), app_identities(&app, self.role)),
+                Some(it) => self.apps.insert(name.to_owned(), app_identities(&it, self.role)),
                 None => self.apps.remove(name),
             };
         }
@@ -77,20 +76,23 @@ impl NodeAssignments {
 
 /// Returns the app in `kv` if it is meshed. Most other apps are not decoded.
 #[must_use]
-pub fn meshed_app(kv: &KeyValue) -> Option<App> {
+pub fn meshed_app(kv: &KeyValue) -> Option<AppRecord> {
     str::from_utf8(&kv.value).ok().filter(|json| json.contains(r#""mesh":"#))?;
-    let AppRecord { app, .. } = keys::decode(kv).ok()?;
-    app.mesh.is_some().then_some(app)
+    keys::decode(kv).ok().filter(|record: &AppRecord| record.app.mesh.is_some())
 }
 
 /// Every node serves routes, and only servers run sagas and deliver events. A route with `for`
-/// passes on its caller's identity.
-fn app_identities(app: &App, role: NodeRole) -> Vec<MeshIdentity> {
+/// passes on its caller's identity. A removed saga may have unfinished runs.
+fn app_identities(record: &AppRecord, role: NodeRole) -> Vec<MeshIdentity> {
+    let app = &record.app;
     let routes = app.routes.iter().filter(|(_, route)| route.attached_to.is_none());
-    let mut names: Vec<_> = routes.map(|(name, _)| (IdentityKind::Route, name)).collect();
+    let mut names: Vec<_> = routes.map(|(name, _)| (IdentityKind::Route, &**name)).collect();
     if role == NodeRole::Server {
-        names.extend(app.sagas.keys().map(|name| (IdentityKind::Saga, name)));
-        names.extend(app.subscriptions.keys().map(|name| (IdentityKind::Subscription, name)));
+        names.extend(app.sagas.keys().map(|name| (IdentityKind::Saga, &**name)));
+        names.extend(app.subscriptions.keys().map(|name| (IdentityKind::Subscription, &**name)));
+        let retired = record.retired_rules.iter();
+        let callers = retired.filter_map(|it| IdentityKind::split(&it.rule.caller));
+        names.extend(callers.filter(|(kind, _)| *kind == IdentityKind::Saga));
     }
     names.into_iter().map(|(kind, name)| MeshIdentity::new(&app.name, kind, name)).collect()
 }

@@ -51,6 +51,10 @@ impl Fixture {
                 orphan_after_ms: None,
                 generation: 1,
                 state: AppState::Run,
+                retired_rules: vec![synod_mesh::RetiredRule {
+                    rule: synod_spec::AllowRule { caller: "saga.old".into(), ..Default::default() },
+                    ..Default::default()
+                }],
             };
             fixture.put(&keys::app(name), keys::encode(name, &record).unwrap()).await;
             fixture.place(name, "order", "w1").await;
@@ -95,7 +99,7 @@ fn identities(names: &str) -> BTreeSet<MeshIdentity> {
 async fn node_and_server_agree_on_the_identities_of_a_node() {
     let fixture = Fixture::new().await;
     let all = "shop/order shop/mesh shop/route.web shop/route.inner shop/saga.checkout \
-        shop/subscription.mail shop/unknown blog/order blog/route.web other/order node.w1";
+        shop/subscription.mail shop/saga.old shop/unknown blog/order blog/route.web other/order node.w1";
     let check = async |node: RequestingNode<'_>, followed: &NodeAssignments, expected: &str| {
         let signed = Vec::from_iter(fixture.sign(node, all).await.1.certificates.into_keys());
         assert_eq!(identities(&signed.join(" ")), identities(expected), "{}", node.name);
@@ -109,7 +113,9 @@ async fn node_and_server_agree_on_the_identities_of_a_node() {
         assignments.update_instances(&snapshot);
     }
     check(W1, &w1, "shop/order shop/route.web").await;
-    check(S1, &s1, "shop/mesh shop/route.web shop/saga.checkout shop/subscription.mail").await;
+    let expected =
+        "shop/mesh shop/route.web shop/saga.checkout shop/saga.old shop/subscription.mail";
+    check(S1, &s1, expected).await;
 
     let delete = async |key: String| {
         let delete = Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(key)));

@@ -23,6 +23,7 @@ fn record(extra_toml: &str) -> AppRecord {
         orphan_after_ms: None,
         generation: 1,
         state: AppState::Run,
+        retired_rules: Vec::new(),
     }
 }
 

@@ -166,6 +166,7 @@ impl AgentHarness {
             builds: BTreeMap::new(),
             sources: BTreeMap::new(),
             state: AppState::Run,
+            retired_rules: Vec::new(),
         };
         let job = job(service);
         let ops = vec![

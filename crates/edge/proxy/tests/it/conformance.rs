@@ -138,7 +138,15 @@ fn parse_app(manifest: &str) -> App {
 
 fn encode_app(app: App) -> String {
     let (builds, sources, state) = (BTreeMap::new(), BTreeMap::new(), AppState::Run);
-    let record = AppRecord { app, builds, sources, orphan_after_ms: None, generation: 1, state };
+    let record = AppRecord {
+        app,
+        builds,
+        sources,
+        orphan_after_ms: None,
+        generation: 1,
+        state,
+        retired_rules: Vec::new(),
+    };
     String::from_utf8(keys::encode("app", &record).unwrap().to_vec()).unwrap()
 }
 

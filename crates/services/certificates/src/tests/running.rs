@@ -31,8 +31,15 @@ impl Fixture {
         let route = Route { host: "a.test".into(), tls: Some(tls), ..Route::default() };
         app.routes.insert("web".into(), route);
         let (builds, sources, orphan_after_ms, generation) = Default::default();
-        let record =
-            AppRecord { app, builds, sources, orphan_after_ms, generation, state: AppState::Run };
+        let record = AppRecord {
+            app,
+            builds,
+            sources,
+            orphan_after_ms,
+            generation,
+            state: AppState::Run,
+            retired_rules: Vec::new(),
+        };
         let put = Put::new(SYNOD, keys::app("shop"), keys::encode("", &record).unwrap());
         let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
         store.txn(Txn::new(vec![Op::Put(put)])).await.unwrap();

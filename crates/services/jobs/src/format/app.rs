@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use synod_controller::RecordDecodeError;
+use synod_mesh::RetiredRule;
 use synod_spec::{
     App, ConfigSpec, Mesh, Retention, Route, SagaSpec, Schedule, SecretSource, Service,
     Subscription,
@@ -81,6 +82,8 @@ fields!(AppRecord {
     orphan_after_ms: Option<u64>,
     generation: u64,
     state: AppState,
+} optional {
+    retired_rules: Vec<RetiredRule>,
 });
 
 fields!(Sources {

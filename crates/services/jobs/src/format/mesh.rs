@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use synod_mesh::RetiredRule;
 use synod_spec::{AllowRule, EgressRule, Mesh, MeshMode};
 
 use super::{fields, words};
@@ -18,5 +19,7 @@ fields!(AllowRule { caller: String } optional {
     methods: Vec<String>,
     path: Option<String>,
 });
+
+fields!(RetiredRule { target: String, rule: AllowRule } optional { version: Option<String> });
 
 fields!(EgressRule { host: String } optional { port: Option<u16> });

@@ -71,6 +71,7 @@ impl AppDiff {
             orphan_after_ms: apply.orphan_after_ms,
             generation: old.map_or(0, |old| old.generation),
             state: AppState::Run,
+            retired_rules: mesh::retired_rules(&snapshot.state, &apply.app),
         };
         let mut diff = Self { plan, record, jobs: Vec::new(), instances: Vec::new() };
         diff.diff_services(apply, values, snapshot, caller, target)?;

@@ -1,8 +1,8 @@
 //! Collects the rules and the instances of meshed apps.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 
+use synod_jobs::AppRecord;
 use synod_mesh::{AppPolicy, MeshIdentity};
 use synod_routing::{EndpointPriority, UpstreamProtocol};
 use synod_spec::{App, Protocol};
@@ -16,7 +16,7 @@ impl StoreMirror {
         let mut table = MeshTable::new(self.own_record().map_or(&self.node, |own| &own.name));
         for (name, record) in &self.apps {
             // On Kubernetes, the cluster's own mesh enforces the rules.
-            match self.policy(&record.app).filter(|_| !self.is_kubernetes) {
+            match self.policy(record).filter(|_| !self.is_kubernetes) {
                 Some(policy) => {
                     table.apps.insert(name.clone(), self.meshed(&record.app, policy));
                 }
@@ -30,18 +30,21 @@ impl StoreMirror {
         table
     }
 
-    /// A removed service keeps its derived rules until it has stopped, so that it can finish its work.
-    fn policy(&self, app: &App) -> Option<AppPolicy> {
-        app.mesh.as_ref()?;
-        let mut app = Cow::Borrowed(app);
-        let name = app.name.clone();
-        let from_first = self.jobs.range((name.clone(), String::new())..);
-        for ((_, service), job) in from_first.take_while(|(key, _)| key.0 == name) {
-            if !app.services.contains_key(service) {
-                app.to_mut().services.insert(service.clone(), job.spec.clone());
+    /// A service keeps its retired rules until the instances that need them are gone.
+    fn policy(&self, record: &AppRecord) -> Option<AppPolicy> {
+        let (app, mut policy) = (&record.app, AppPolicy::new(&record.app)?);
+        for retired in &record.retired_rules {
+            let caller = &retired.rule.caller;
+            let current = self.job(&app.name, caller).filter(|_| app.services.contains_key(caller));
+            let is_needed = retired.version.as_ref().is_none_or(|version| {
+                current.is_none_or(|job| job.version != *version)
+                    && self.instances(&app.name, caller).any(|it| it.version == *version)
+            });
+            if is_needed {
+                policy.add(retired);
             }
         }
-        AppPolicy::new(&app)
+        Some(policy)
     }
 
     fn meshed(&self, app: &App, policy: AppPolicy) -> MeshedApp {

@@ -1,9 +1,26 @@
 //! Compares an app's mesh settings, including the rules that its manifest implies.
 
-use synod_mesh::{IdentityKind, MeshIdentity, TargetRules, effective_rules};
+use std::collections::BTreeSet;
+
+use synod_mesh::{
+    IdentityKind, MeshIdentity, RetiredRule, TargetRules, effective_rules, retire_rules,
+};
 use synod_spec::{AllowRule, App, Kind, MeshMode, Protocol};
 
+use crate::mirror::MirroredApp;
 use crate::plan::{ApplyPlan, PlanChange, PlanRow, PlanTarget};
+
+/// Returns the record's retired rules after `new` is applied.
+pub(super) fn retired_rules(state: &MirroredApp, new: &App) -> Vec<RetiredRule> {
+    let Some(old) = state.record.as_ref().map(|record| &record.value) else { return Vec::new() };
+    if old.app == *new {
+        return old.retired_rules.clone();
+    }
+    retire_rules(&old.app, new, &old.retired_rules, |service| {
+        let instances = state.instances.values().filter(|it| it.value.service == service);
+        Vec::from_iter(BTreeSet::from_iter(instances.map(|it| it.value.version.clone())))
+    })
+}
 
 /// Adds a row for the settings that differ, and a note with the content of each.
 pub(super) fn add_changes(plan: &mut ApplyPlan, old: &App, new: &App) {
