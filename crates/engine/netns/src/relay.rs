@@ -212,6 +212,7 @@ impl Relay {
 
     /// Returns a verdict if there is nothing to relay.
     async fn connect(&self, target: Target, to: SocketAddrV4) -> Result<Upstream, Verdict> {
+        let is_process = self.spec.mesh.as_ref().is_some_and(|mesh| mesh.listens_on_loopback);
         let stream = match target {
             Target::Closed => None,
             Target::Consul(api) if !to.ip().is_loopback() || self.is_unused(to).await => {
@@ -219,6 +220,10 @@ impl Relay {
             }
             Target::Containers(instances) => self.connect_any(instances, to).await,
             Target::Forwarded if self.is_unused(to).await => TcpStream::connect(to).await.ok(),
+            // A process's app has left the mesh, and its replacement will share the host's ports.
+            Target::Local if is_process && to.ip().is_loopback() => {
+                TcpStream::connect(to).await.ok()
+            }
             Target::Consul(_) | Target::Forwarded | Target::Local => return Err(Verdict::Pass),
             Target::Host(address) => TcpStream::connect(address).await.ok(),
             Target::Resolver => return Ok(Upstream::Resolver),
