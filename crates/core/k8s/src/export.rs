@@ -13,8 +13,6 @@ use crate::render::{RenderMode, render};
 use crate::shape::{NumericUser, exported_secret, secret_key};
 use crate::{Installation, RenderError, ServiceValues, Unsupported, mesh};
 
-pub(crate) use routes::HTTP_METHODS;
-
 pub struct ExportOptions {
     pub configs: BTreeMap<String, ConfigContent>,
     /// The registry, the mesh and the storage settings. Exported objects have no namespace.

@@ -96,3 +96,29 @@ impl fmt::Display for ObjectKind {
         })
     }
 }
+
+impl MeshProvider {
+    /// Returns the kinds that only meshed apps have. Every provider limits `egress` with
+    /// `NetworkPolicy`.
+    #[must_use]
+    pub fn kinds(self) -> &'static [ObjectKind] {
+        use ObjectKind as Kind;
+        match self {
+            Self::Istio => &[
+                Kind::IstioAuthorizationPolicy,
+                Kind::IstioPeerAuthentication,
+                Kind::NetworkPolicy,
+                Kind::ServiceAccount,
+            ],
+            Self::Linkerd => &[
+                Kind::LinkerdAuthorizationPolicy,
+                Kind::LinkerdHttpRoute,
+                Kind::LinkerdMeshTlsAuthentication,
+                Kind::LinkerdServer,
+                Kind::NetworkPolicy,
+                Kind::ServiceAccount,
+            ],
+            Self::NetworkPolicy => &[Kind::NetworkPolicy],
+        }
+    }
+}

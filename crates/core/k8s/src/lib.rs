@@ -5,6 +5,7 @@ mod export;
 mod installation;
 mod kind;
 mod mesh;
+mod mesh_provider;
 pub mod names;
 mod problems;
 mod render;
@@ -14,7 +15,8 @@ pub use check::{Unsupported, check};
 pub use export::{ExportOptions, ExportedApp, export};
 pub use installation::{INSTALLATION_KEY, Installation};
 pub use kind::ObjectKind;
-pub use mesh::{MeshProvider, render_mesh};
+pub use mesh::render_mesh;
+pub use mesh_provider::MeshProvider;
 pub use problems::{PodProblem, PodProblems, ProblemFinder};
 pub use render::{
     RenderError, SecretValue, ServiceValues, render_routes, render_service, service_environment,

@@ -6,15 +6,12 @@ mod grants;
 mod istio;
 mod linkerd;
 mod network_policy;
-mod provider;
 
 use serde_json::{Value, json};
 use synod_spec::{App, MeshMode};
 
 use crate::render::{RenderMode, labels, object, remove_unset};
-use crate::{Installation, ObjectKind, Unsupported};
-
-pub use provider::MeshProvider;
+use crate::{Installation, MeshProvider, ObjectKind, Unsupported};
 
 /// Returns the policies of an app, or nothing for an app without `mesh`.
 ///

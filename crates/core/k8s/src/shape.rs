@@ -7,6 +7,10 @@ use synod_spec::{App, Kind, Port, Protocol, Resilience, Route, Service, Template
 
 use crate::ObjectKind;
 
+/// The methods that an `HTTPRoute` can match.
+pub(crate) const HTTP_METHODS: [&str; 9] =
+    ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"];
+
 #[must_use]
 pub fn workload_kind(service: &Service) -> ObjectKind {
     if service.kind == Kind::Task {

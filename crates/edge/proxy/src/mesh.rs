@@ -4,10 +4,8 @@
 //! `docs/internals/mesh.md` describes the paths of a call.
 
 mod call;
-mod gate;
 mod pass;
 mod proof;
-mod shim_server;
 mod table;
 
 use std::sync::Arc;
@@ -19,11 +17,9 @@ use synod_task::BoxFuture;
 use tokio::sync::watch;
 
 pub(crate) use self::call::GuardedCall;
-pub(crate) use self::gate::MeshGate;
-pub(crate) use self::pass::{MeshPass, REVOKED_MESSAGE};
+pub(crate) use self::pass::{CALLER, MeshPass, REVOKED_MESSAGE, admit, header_value};
 pub use self::proof::CallerKey;
 pub(crate) use self::proof::PROOF;
-pub(crate) use self::shim_server::{accept_shims, connect_local};
 pub(crate) use self::table::{MeshInstance, MeshTable, MeshedApp};
 
 /// Completes when a changed rule no longer allows a call.
@@ -33,7 +29,7 @@ pub(crate) type Revocation = BoxFuture<'static, ()>;
 pub(crate) struct MeshState {
     pub(crate) table: ArcSwap<MeshTable>,
     rules_changed: watch::Sender<()>,
-    table_changed: watch::Sender<()>,
+    pub(crate) table_changed: watch::Sender<()>,
     edges: Mutex<EdgeLog>,
 }
 
@@ -51,7 +47,7 @@ impl MeshState {
     ///
     /// # Errors
     /// Fails if the call is denied, and records that.
-    fn admit(&self, call: &GuardedCall) -> Result<Option<Denial>, Denial> {
+    pub(crate) fn admit(&self, call: &GuardedCall) -> Result<Option<Denial>, Denial> {
         match call.check(&self.table.load()) {
             Err(denial) if denial.is_enforced => {
                 self.record(call, Some(&denial), false);
@@ -61,17 +57,17 @@ impl MeshState {
         }
     }
 
-    fn record(&self, call: &GuardedCall, denial: Option<&Denial>, is_encrypted: bool) {
+    pub(crate) fn record(&self, call: &GuardedCall, denial: Option<&Denial>, is_encrypted: bool) {
         let edge = call.to_edge(denial, is_encrypted, synod_sys::clock::now_ms());
         self.edges.lock().add(edge);
     }
 
-    fn is_denied(&self, call: &GuardedCall) -> bool {
+    pub(crate) fn is_denied(&self, call: &GuardedCall) -> bool {
         call.check(&self.table.load()).is_err_and(|denial| denial.is_enforced)
     }
 
     /// Evaluates `condition` at once and after each change of the rules, until it holds.
-    fn wait_for_rules(
+    pub(crate) fn wait_for_rules(
         self: &Arc<Self>,
         condition: impl Fn(&Self) -> bool + Send + 'static,
     ) -> Revocation {

@@ -20,10 +20,10 @@ use crate::credentials::NOT_A_GATEWAY;
 use crate::descriptors;
 use crate::downstream::ListenerContext;
 use crate::hold::HoldQueue;
-use crate::mesh::accept_shims;
 use crate::pool::UpstreamPool;
 use crate::proxy_state::ProxyState;
 use crate::serve::serve;
+use crate::shim_server::accept_shims;
 use crate::snapshot::ConfigSnapshot;
 use crate::spans::SpanRecorder;
 use crate::tls::TlsTerminator;
@@ -267,9 +267,11 @@ impl Proxy {
     ) -> io::Result<()> {
         socket.set_nonblocking(true)?;
         let (socket, tasks) = (UnixListener::from_std(socket)?, self.accept_tasks.child());
+        let proxy = Arc::downgrade(self);
         let accept = accept_shims(
             socket,
-            Arc::downgrade(self),
+            self.state().clone(),
+            move |port| proxy.upgrade()?.listener_on_loopback(port),
             self.accept_tasks.clone(),
             self.tasks.clone(),
         );

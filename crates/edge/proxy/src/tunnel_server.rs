@@ -18,7 +18,8 @@ use crate::client_stream::{ClientStream, ClientTransport};
 use crate::coalesce::UpstreamSocket;
 use crate::connector::connect_direct;
 use crate::downstream::ListenerContext;
-use crate::mesh::{GuardedCall, MeshGate, connect_local};
+use crate::mesh::GuardedCall;
+use crate::mesh_gate::{MeshGate, connect_local};
 use crate::node_tunnel::{
     ACCEPTED, CONNECT, HEARTBEAT, NodeTunnels, PeerState, REFUSED, TunnelCaller, TunnelPeer,
     UPLINK_LISTENER, read_line, write_line,

@@ -14,7 +14,7 @@ use synod_telemetry::{Span, SpanStatus, Trace, TraceQuery};
 
 use crate::call_node::{CallNode, KnownAddresses};
 use crate::display::{DisplayUnit, Quantity};
-use crate::mesh_graph::MeshMark;
+use crate::mesh_mark::MeshMark;
 use crate::traffic::{AppTraffic, RequestSeries, RequestTotals, TrafficStats};
 use crate::window::TimeWindow;
 

@@ -33,6 +33,7 @@ mod live;
 mod log_stream;
 mod mask;
 mod mesh_graph;
+mod mesh_mark;
 mod pages;
 mod plot;
 mod prose;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_api::{MeshCalls, MeshReport, MeshVerdict};
+use synod_api::{MeshReport, MeshVerdict};
 use synod_mesh::IdentityKind;
 use synod_spec::App;
 use synod_view::{ObservedEdges, mesh_report};
@@ -10,21 +10,11 @@ use synod_view::{ObservedEdges, mesh_report};
 use crate::call_graph::CallEdge;
 use crate::call_node::CallNode;
 use crate::console::Console;
-use crate::display::{Count, DisplayUnit, Quantity};
+use crate::display::{DisplayUnit, Quantity};
 use crate::error::PageError;
+use crate::mesh_mark::MeshMark;
 use crate::traffic::{AppTraffic, TrafficStats};
 use crate::window::TimeWindow;
-
-/// The mesh's counts for one caller and target, since the daemons started.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct MeshMark {
-    /// The calls that went through.
-    passed: MeshCalls,
-    denied: u64,
-    would_deny: u64,
-    /// The rule that did not allow a call.
-    pub(crate) reason: String,
-}
 
 /// Returns `None` unless the mesh sees the app's calls. It has no counts of the past.
 pub(crate) async fn read(
@@ -167,33 +157,11 @@ fn traced_as(node: &CallNode) -> CallNode {
     }
 }
 
-impl MeshMark {
-    /// Returns the CSS classes and the text of an edge with calls that no rule allows.
-    pub(crate) fn denial(&self) -> Option<(&'static str, String)> {
-        match (self.denied, self.would_deny) {
-            (0, 0) => None,
-            (0, count) => Some(("busy would-deny", format!("{} would deny", Count(count)))),
-            (count, _) => Some(("bad denied", format!("{} denied", Count(count)))),
-        }
-    }
-
-    /// Returns the number of calls that went through, or nothing if none did.
-    pub(crate) fn calls(&self) -> String {
-        match self.passed.count {
-            0 => String::new(),
-            1 => "1 call".to_owned(),
-            count => format!("{} calls", Count(count)),
-        }
-    }
-
-    pub(crate) fn transport(&self) -> &'static str {
-        self.passed.transport().unwrap_or_default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use synod_proxy::RecentTraffic;
+
+    use synod_api::MeshCalls;
 
     use super::*;
     use crate::versions::tests::app_record;

@@ -8,6 +8,7 @@ mod assignments;
 mod authority;
 mod certificate_set;
 mod message;
+mod report;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -16,7 +17,8 @@ pub use assignments::{NodeAssignments, meshed_app};
 pub use authority::{MeshAuthority, MeshCaError, RequestingNode};
 pub use certificate_set::{CertificateSet, PendingKeys};
 pub use message::{
-    IdentityStatus, MeshCaStatus, MeshNodeStatus, NodeCertificates, REPORT_PATH, REQUESTS_MAX,
-    RotationRequest, SIGN_PATH, STATUS_PATH, SignedCertificates, SigningRequests,
+    MeshCaStatus, MeshNodeStatus, REPORT_PATH, REQUESTS_MAX, RotationRequest, SIGN_PATH,
+    STATUS_PATH, SignedCertificates, SigningRequests,
 };
+pub use report::{IdentityStatus, NodeCertificates};
 pub use trust::{MeshRoot, MeshTrust, RotationStep};

@@ -7,13 +7,13 @@ use http::header::CONTENT_TYPE;
 use serde::{Deserialize, Serialize};
 use synod_http_client::{ClientBody, read_body};
 
-use crate::{MeshRoot, RotationStep};
+use crate::{IdentityStatus, MeshRoot, RotationStep};
 
 /// `GET` returns a [`MeshCaStatus`], and so does the `POST` of a [`RotationRequest`].
 pub const STATUS_PATH: &str = "/v1/mesh-ca";
 /// Takes [`SigningRequests`], and returns [`SignedCertificates`].
 pub const SIGN_PATH: &str = "/v1/worker/mesh-certificates";
-/// Returns the node's [`NodeCertificates`], once its data plane uses them.
+/// Returns the node's [`NodeCertificates`](crate::NodeCertificates), once its data plane uses them.
 pub const REPORT_PATH: &str = "/v1/local/mesh-certificates";
 
 /// The most identities in one request.
@@ -31,25 +31,6 @@ pub struct SignedCertificates {
     pub issued_ms: u64,
     /// As PEM, by identity. Omits the identities that the node may not have.
     pub certificates: BTreeMap<String, String>,
-}
-
-/// What a node's data plane uses.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeCertificates {
-    /// The ids of the trusted roots.
-    pub roots: Vec<String>,
-    /// The root that signs, as far as the node knows.
-    pub signer: Option<String>,
-    pub identities: Vec<IdentityStatus>,
-    /// The reason why the node could not get or save a certificate.
-    pub error: Option<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdentityStatus {
-    pub identity: String,
-    pub root: String,
-    pub expires_ms: u64,
 }
 
 /// Requests the step after the one at `revision`. Has no effect if the step has changed since, or if

@@ -5,3 +5,6 @@ pub mod doctor;
 pub mod mesh;
 pub mod stalled;
 pub mod why;
+
+/// Output and requests older than this are ignored.
+const RECENT_WINDOW: std::time::Duration = std::time::Duration::from_secs(600);

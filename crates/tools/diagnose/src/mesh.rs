@@ -11,7 +11,7 @@ use synod_diagnosis::{CONNECTION_FAILED, Cause, MESH_DENIED, Reason, RuleReview}
 use synod_mesh::{EdgeKey, EdgeVerdict, MeshEdge};
 use synod_spec::{App, MeshMode};
 
-use crate::why::RECENT_WINDOW;
+use crate::RECENT_WINDOW;
 
 /// The most findings per app, and the most calls that one finding quotes.
 const FINDINGS_MAX: usize = 10;

@@ -20,7 +20,6 @@ use synod_jobs::AppStatus;
 use synod_logs::LogReader;
 
 use crate::{mesh, stalled};
-pub(crate) use facts::RECENT_WINDOW;
 pub use facts::diagnose_offline;
 pub use nodes::{lost_node, lost_pod};
 pub use trace::diagnose_trace;

@@ -12,10 +12,7 @@ use synod_spec::{
 use super::{resilience_keys, set_keys};
 use crate::Unsupported;
 use crate::render::{RenderMode, labels, remove_unset};
-use crate::shape::find_port;
-
-pub(crate) const HTTP_METHODS: [&str; 9] =
-    ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"];
+use crate::shape::{HTTP_METHODS, find_port};
 
 pub(super) fn export(
     app: &App,

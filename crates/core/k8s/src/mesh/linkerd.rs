@@ -11,8 +11,7 @@ use self::request_match::RequestMatch;
 use super::MeshRenderer;
 use super::grants::{Caller, MeshTarget};
 use crate::ObjectKind;
-use crate::export::HTTP_METHODS;
-use crate::shape::short_hash;
+use crate::shape::{HTTP_METHODS, short_hash};
 
 const GRPC_PROBE_PATH: &str = "/grpc.health.v1.Health/Check";
 

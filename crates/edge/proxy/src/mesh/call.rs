@@ -15,7 +15,7 @@ const PATH_LEN_MAX: usize = 256;
 
 #[derive(Clone)]
 pub(crate) struct GuardedCall {
-    pub(super) caller: MeshIdentity,
+    pub(crate) caller: MeshIdentity,
     target: CallTarget,
 }
 
@@ -48,7 +48,7 @@ impl GuardedCall {
     }
 
     /// Turns a connection into one of its requests.
-    pub(super) fn with_request(mut self, method: Method, path: &str) -> Self {
+    pub(crate) fn with_request(mut self, method: Method, path: &str) -> Self {
         if let CallTarget::Meshed { request, .. } = &mut self.target {
             *request = Some((method, path.to_owned()));
         }
@@ -56,7 +56,7 @@ impl GuardedCall {
     }
 
     /// Without `is_auditable`, audit mode denies the call too.
-    pub(super) fn outside(
+    pub(crate) fn outside(
         caller: MeshIdentity,
         host: &OutsideHost<'_>,
         is_auditable: bool,
@@ -129,12 +129,12 @@ impl GuardedCall {
     }
 
     /// Describes a denial to the caller. It omits the rule, which names the other callers.
-    pub(super) fn denial_message(&self) -> String {
+    pub(crate) fn denial_message(&self) -> String {
         let (caller, target) = (&self.caller, self.target_and_port().0);
         format!("no rule of the mesh lets {caller} make this call to {target}; see `synod why`")
     }
 
-    pub(super) fn target_and_port(&self) -> (String, String) {
+    pub(crate) fn target_and_port(&self) -> (String, String) {
         match &self.target {
             CallTarget::Meshed { name, port, .. } => (name.clone(), port.clone()),
             CallTarget::Outside { address, names, kind, .. } => {

@@ -9,7 +9,7 @@ use synod_spec::ServicePort;
 
 use super::{GuardedCall, MeshState, Revocation};
 
-pub(super) const CALLER: HeaderName = HeaderName::from_static(CALLER_HEADER);
+pub(crate) const CALLER: HeaderName = HeaderName::from_static(CALLER_HEADER);
 pub(crate) const REVOKED_MESSAGE: &str = "a changed rule of the mesh has ended the call";
 
 /// The permission for one request or connection: to enter a route or another app, and then to call
@@ -126,13 +126,13 @@ impl MeshPass {
     }
 }
 
-pub(super) fn header_value(identity: &MeshIdentity) -> HeaderValue {
+pub(crate) fn header_value(identity: &MeshIdentity) -> HeaderValue {
     // Only a node's name from the command line could hold other bytes.
     HeaderValue::from_str(identity.as_str()).unwrap_or(HeaderValue::from_static("node.unknown"))
 }
 
 /// Returns the call with the denial that audit mode ignores, or the error for its caller.
-pub(super) fn admit(
+pub(crate) fn admit(
     mesh: &MeshState,
     call: GuardedCall,
 ) -> Result<(GuardedCall, Option<Denial>), ErrorCause> {

@@ -52,7 +52,7 @@ impl MeshTable {
         }
     }
 
-    pub(super) fn policy(&self, app: &str) -> Option<&AppPolicy> {
+    pub(crate) fn policy(&self, app: &str) -> Option<&AppPolicy> {
         Some(&self.apps.get(app)?.policy)
     }
 

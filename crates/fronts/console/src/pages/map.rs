@@ -15,7 +15,8 @@ use crate::display::Count;
 use crate::frame::{PageFrame, PageResult, render};
 use crate::layout::{Size, layout};
 use crate::link::PageUrl;
-use crate::mesh_graph::{self, MeshMark};
+use crate::mesh_graph;
+use crate::mesh_mark::MeshMark;
 use crate::traffic::{AppTraffic, TrafficStats};
 use crate::window::MINUTE_US;
 

@@ -21,14 +21,13 @@ use super::history::AppHistory;
 use super::log_text::{self, line_text};
 use super::ports;
 use super::wrapped_lines::join_wrapped;
+use crate::RECENT_WINDOW;
 use crate::disks;
 
 /// The number of log lines to search for a service's last run.
 const LINES_TO_SEARCH: usize = 1000;
 /// The number of lines to keep of a run: more than the longest stack trace.
 const RUN_LINES_MAX: usize = 200;
-/// Output and requests older than this are ignored.
-pub(crate) const RECENT_WINDOW: Duration = Duration::from_secs(600);
 
 pub(super) async fn collect(
     client: &AdminClient,

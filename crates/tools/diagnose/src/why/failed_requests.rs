@@ -8,9 +8,10 @@ use synod_logs::LogReader;
 use synod_proxy::is_failure;
 use synod_telemetry::Series;
 
-use super::facts::{RECENT_WINDOW, ago_us};
+use super::facts::ago_us;
 use super::history::timeline;
 use super::trace::{add_output, fetch};
+use crate::RECENT_WINDOW;
 
 /// The number of traces to inspect per search, since a trace's errors may all have been handled.
 const TRACES_MAX: usize = 5;

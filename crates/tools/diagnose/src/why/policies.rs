@@ -6,7 +6,8 @@ use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason};
 use synod_telemetry::Span;
 
-use super::facts::{RECENT_WINDOW, ago_us};
+use super::facts::ago_us;
+use crate::RECENT_WINDOW;
 
 const CAUSE: &str = "policy_unavailable";
 

@@ -10,7 +10,8 @@ use synod_jobs::{AppStatus, PlanTarget, ServiceStatus, ValueKind, ValueVersion};
 use synod_placement::Bindings;
 use synod_releases::ReleaseSummary;
 
-use super::facts::{RECENT_WINDOW, ago_us};
+use super::facts::ago_us;
+use crate::RECENT_WINDOW;
 
 pub(super) fn uses_values(app: &AppStatus) -> bool {
     app.services.iter().any(|service| !service.bindings.is_empty())

@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use synod_spec::MeshMode;
 
-use crate::ObjectKind;
-
 /// The ports on which Synod's Pods call each other, with their own TLS.
 const NODE_PORTS: &str = "7979,7980";
 
@@ -34,30 +32,6 @@ impl MeshProvider {
     #[must_use]
     pub fn has_sidecars(self) -> bool {
         self != Self::NetworkPolicy
-    }
-
-    /// Returns the kinds that only meshed apps have. Every provider limits `egress` with
-    /// `NetworkPolicy`.
-    #[must_use]
-    pub fn kinds(self) -> &'static [ObjectKind] {
-        use ObjectKind as Kind;
-        match self {
-            Self::Istio => &[
-                Kind::IstioAuthorizationPolicy,
-                Kind::IstioPeerAuthentication,
-                Kind::NetworkPolicy,
-                Kind::ServiceAccount,
-            ],
-            Self::Linkerd => &[
-                Kind::LinkerdAuthorizationPolicy,
-                Kind::LinkerdHttpRoute,
-                Kind::LinkerdMeshTlsAuthentication,
-                Kind::LinkerdServer,
-                Kind::NetworkPolicy,
-                Kind::ServiceAccount,
-            ],
-            Self::NetworkPolicy => &[Kind::NetworkPolicy],
-        }
     }
 
     /// Gives a server or gateway an identity for its calls to apps. Incoming connections bypass the

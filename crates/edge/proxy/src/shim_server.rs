@@ -2,24 +2,25 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use synod_mesh::{HostKind, MeshIdentity, OutsideHost};
 use synod_netns::{MeshDestination, MeshRequest, MeshResponse, ShimConnection};
 use synod_routing::{TunnelTarget, UpstreamProtocol};
 use synod_task::{TaskKind, Tasks};
-use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
 
-use super::{GuardedCall, MeshGate, MeshInstance};
 use crate::client_stream::ClientStream;
 use crate::connector::connect_direct;
 use crate::downstream::ListenerContext;
+use crate::mesh::{GuardedCall, MeshInstance};
+use crate::mesh_gate::{MeshGate, connect_local};
 use crate::node_tunnel::{PeerState, UpstreamStream};
 use crate::proxy_state::ProxyState;
 use crate::serve::serve;
-use crate::{Proxy, descriptors, tunnel};
+use crate::{descriptors, tunnel};
 
 const CONNECTION_TASK: TaskKind = TaskKind::transient("mesh-connection").graceful();
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
@@ -33,7 +34,8 @@ const TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// retires.
 pub(crate) async fn accept_shims(
     listener: UnixListener,
-    proxy: Weak<Proxy>,
+    state: Arc<ProxyState>,
+    listener_on_loopback: impl Fn(u16) -> Option<ListenerContext> + Clone + Send + 'static,
     accept_tasks: Tasks,
     tasks: Tasks,
 ) {
@@ -41,7 +43,8 @@ pub(crate) async fn accept_shims(
         let accepted = listener.accept().await;
         match accepted.and_then(|(it, _)| descriptors::check_unreserved(&it).map(|()| it)) {
             Ok(shim) => {
-                let served = serve_shim(shim, proxy.clone(), accept_tasks.clone(), tasks.clone());
+                let (state, find) = (state.clone(), listener_on_loopback.clone());
+                let served = serve_shim(shim, state, find, accept_tasks.clone(), tasks.clone());
                 tasks.spawn(CONNECTION_TASK, async {
                     if let Err(error) = served.await {
                         tracing::debug!(%error, "a meshed instance's connection ended early");
@@ -57,22 +60,20 @@ pub(crate) async fn accept_shims(
 /// A shim repeats a request that gets no response.
 async fn serve_shim(
     stream: UnixStream,
-    proxy: Weak<Proxy>,
+    state: Arc<ProxyState>,
+    listener_on_loopback: impl FnOnce(u16) -> Option<ListenerContext>,
     accept_tasks: Tasks,
     tasks: Tasks,
 ) -> io::Result<()> {
     let (mut shim, request) = timeout(REQUEST_TIMEOUT, ShimConnection::read(stream)).await??;
-    let Some(proxy) = proxy.upgrade() else { return Ok(()) };
     let listener = match request.destination {
-        MeshDestination::Loopback { port } => proxy.listener_on_loopback(port),
+        MeshDestination::Loopback { port } => listener_on_loopback(port),
         _ => None,
     };
     // A retired proxy has no listeners.
     if accept_tasks.is_cancelled() {
         return Ok(());
     }
-    let state = proxy.state().clone();
-    drop(proxy);
     wait_until_known(&state, &request).await;
     let (is_meshed, is_unmeshed) = {
         let table = state.mesh.table.load();
@@ -219,15 +220,4 @@ async fn connect_instance(
     }
     failed.iter().for_each(MeshGate::record_connection);
     Err(io::ErrorKind::ConnectionRefused.into())
-}
-
-/// Connects to a container of this node, which sees `caller` as the source.
-pub(crate) async fn connect_local(
-    proxy: &ProxyState,
-    caller: Ipv4Addr,
-    address: SocketAddrV4,
-) -> io::Result<TcpStream> {
-    let socket = timeout(proxy.options.connect_timeout, synod_netns::connect_as(caller, address));
-    let socket = socket.await??;
-    socket.set_nodelay(true).map(|()| socket)
 }

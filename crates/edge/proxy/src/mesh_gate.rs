@@ -8,6 +8,7 @@ mod http1;
 mod http2;
 
 use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use http::Method;
@@ -16,10 +17,10 @@ use synod_routing::{ErrorCause, UpstreamProtocol};
 use synod_task::Tasks;
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
-use super::pass::admit;
-use super::{GuardedCall, Revocation};
 use crate::client_stream::{ClientStream, ClientTransport};
+use crate::mesh::{GuardedCall, Revocation, admit};
 use crate::proxy_state::ProxyState;
 
 /// An admitted connection.
@@ -73,7 +74,7 @@ impl MeshGate {
     }
 
     /// Relays bytes without looking at them.
-    pub(super) async fn copy(
+    pub(crate) async fn copy(
         &self,
         client: &mut (impl AsyncRead + AsyncWrite + Unpin),
         upstream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -93,7 +94,7 @@ impl MeshGate {
         Ok(call)
     }
 
-    pub(super) fn record_connection(&self) {
+    pub(crate) fn record_connection(&self) {
         self.record(&self.call, self.denial.as_ref());
     }
 
@@ -110,4 +111,15 @@ impl MeshGate {
             false => mesh.is_denied(&call),
         })
     }
+}
+
+/// Connects to a container of this node, which sees `caller` as the source.
+pub(crate) async fn connect_local(
+    proxy: &ProxyState,
+    caller: Ipv4Addr,
+    address: SocketAddrV4,
+) -> io::Result<TcpStream> {
+    let socket = timeout(proxy.options.connect_timeout, synod_netns::connect_as(caller, address));
+    let socket = socket.await??;
+    socket.set_nodelay(true).map(|()| socket)
 }
