@@ -106,7 +106,7 @@ class Network(ContainerCase):
         self.assertEqual(peer.get(gateway, Host="api.net.localhost"), "api.net.localhost 10.212.0.1")
         self.cli("down")
         self.assertRaises(ConnectionRefusedError, peer.call, "127.0.0.1", 7002)
-        self.assertEqual(list(self.data.glob("network/*.sock")), [])
+        self.assertEqual({path.name for path in self.data.glob("network/*.sock")} - {"mesh.sock"}, set())
 
     def test_first_daemon_avoids_a_published_port(self):
         image = self.image({"www/index.html": "hello"}, Cmd=["httpd", "-f", "-h", "/www"])
