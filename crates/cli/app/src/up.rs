@@ -263,8 +263,15 @@ fn read_request(session: &CliSession, app: App) -> Result<ApplyRequest> {
     let configs = config_sources::read(&app, &session.terminal)?;
     let secrets = secret_sources::read(&app)?;
     let (builds, sources) = Default::default();
-    let apply =
-        ApplyParams { app, builds, sources, orphan_after_ms: None, force: false, on_save: false };
+    let apply = ApplyParams {
+        app,
+        builds,
+        sources,
+        orphan_after_ms: None,
+        force: false,
+        on_save: false,
+        skip_canary: false,
+    };
     Ok(ApplyRequest {
         apply,
         caller_env,

@@ -145,6 +145,11 @@ impl ServiceChecker<'_> {
             merge_otel_env: _,
             resilience: _,
             place: _,
+            update_parallel: _,
+            rollout: _,
+            autoscale: _,
+            schedule: _,
+            singleton: _,
         } = self.service;
         if external.is_some() {
             let remedy =

@@ -48,6 +48,8 @@ pub struct Instance {
     pub previous_exit: Option<Exit>,
     /// `None` if the instance was created outside a cluster.
     pub reservation: Option<Reservation>,
+    /// The number of the [`TaskRun`](crate::TaskRun). Such an instance runs beside the one of its slot.
+    pub run: Option<u64>,
 }
 
 impl Instance {

@@ -2,7 +2,9 @@
 
 use synod_spec::Service;
 
-use crate::{Bindings, DataDirectories};
+use crate::{Bindings, DataDirectories, Rollout, TaskRuns};
+
+mod variants;
 
 /// One service of an app, as the store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,23 @@ pub struct Job {
     /// A digest of the bound values that only a restart can change. It covers the version numbers
     /// of secrets, never their values.
     pub values_digest: Option<String>,
+    /// The version that serves until `rollout` is promoted or reverted. Read it through
+    /// [`Job::stable_job`].
+    pub stable: Option<Box<Job>>,
+    pub rollout: Option<Rollout>,
+    /// The last change of the instance count that did not come from the manifest.
+    pub scaling: Option<ScalingDecision>,
+    pub runs: TaskRuns,
+}
+
+/// A change of a service's instance count by `synod scale` or the autoscaler.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScalingDecision {
+    pub from: u32,
+    pub to: u32,
+    pub reason: String,
+    /// In milliseconds since the Unix epoch.
+    pub at_ms: u64,
 }
 
 impl Job {

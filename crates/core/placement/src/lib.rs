@@ -26,7 +26,9 @@ mod place;
 mod port_holder;
 mod reconcile;
 mod reservation;
+mod rollout;
 mod summary;
+mod task_run;
 
 pub use backoff::NEVER_MS;
 pub use bindings::{Bindings, ConfigBinding, SecretBinding};
@@ -37,7 +39,7 @@ pub use cluster::{
 pub use data_group::data_group;
 pub use directories::DataDirectories;
 pub use instance::{Desired, Exit, ExitCause, Instance, InstanceStatus, Phase};
-pub use job::{CallerEnvRef, Job, JobState};
+pub use job::{CallerEnvRef, Job, JobState, ScalingDecision};
 pub use last_resort::{ProbeFailure, is_last_resort};
 pub use local_restart::local_restart;
 pub use need::{VersionRequirement, unmet_reason};
@@ -47,4 +49,8 @@ pub use place::{PlacementError, PlacementRequest, place};
 pub use port_holder::PortHolder;
 pub use reconcile::{JobView, ReconcileAction, ReconcilePlan, reconcile};
 pub use reservation::Reservation;
+pub use rollout::{
+    GateReading, Rollout, RolloutPhase, RolloutProgress, RolloutTrack, VersionId, VersionReading,
+};
 pub use summary::{JobSummary, ServiceState, summary};
+pub use task_run::{RunEnd, RunOutcome, TaskRun, TaskRuns};

@@ -2,9 +2,9 @@
 //!
 //! The unit is the *slot*. A job with three instances has slots 0, 1 and 2, and each holds one
 //! instance of the current version. Two instances share a slot only while one replaces the other.
-//! Slots are planned independently, except in a rolling update: outdated slots are replaced one at
-//! a time, and only while all others are serving. An instance that rebuilds a directory is planned
-//! separately, as a job with one slot.
+//! Slots are planned independently, except in a rolling update: by default, outdated slots are
+//! replaced one at a time, and only while all others are serving. A rollout's new version and the
+//! instance that rebuilds a directory are planned as separate jobs, which share the first slots.
 //!
 //! If the old instance must stop first, it serves until nothing else blocks the new one. Otherwise
 //! it stays on standby briefly after the new one is ready, and serves again if that fails. An old
@@ -22,12 +22,14 @@ use crate::backoff::{
 use crate::observed::group_by_slot;
 use crate::{
     ClusterView, DataDirectories, Desired, Instance, Job, JobState, JobSummary, NodeLoad,
-    ObservedInstance, PortHolder, Reservation, ServiceState, VersionRequirement, unmet_reason,
+    ObservedInstance, PortHolder, Reservation, RolloutTrack, ServiceState, VersionRequirement,
+    unmet_reason,
 };
 
 use slot::{RunState, SlotInstances, run_state};
 
 mod nodes;
+mod runs;
 mod slot;
 
 /// The time a new instance must stay ready before its predecessor is stopped.
@@ -41,6 +43,8 @@ pub struct JobView<'a> {
     pub instances: Vec<ObservedInstance<'a>>,
     /// The status of the job's dependencies.
     pub needs: BTreeMap<String, JobSummary>,
+    /// Whether a direct or indirect dependency is in a rollout, which may take hours.
+    pub awaits_rollout: bool,
     /// Direct and indirect dependents that are also stopping and still have instances.
     pub dependents: Vec<String>,
     /// Whether a task that the job depends on is waiting to use the job's data directory.
@@ -91,26 +95,54 @@ pub enum ReconcileAction {
 /// Plans the changes that make the job's instances match it. `now_ms` counts from the Unix epoch.
 #[must_use]
 pub fn reconcile(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
-    let Some(next) = view.job.directories.next.filter(|_| view.job.state == JobState::Run) else {
+    let job = view.job;
+    if job.state != JobState::Run {
         return plan_job(view, now_ms);
+    }
+    let is_run = |observed: &ObservedInstance<'_>| observed.instance.run.is_some();
+    let is_canary = |observed: &ObservedInstance<'_>| {
+        job.track(observed.instance).is_some_and(|track| track != RolloutTrack::Stable)
     };
-    let mut serving = view.clone();
-    serving.instances.retain(|observed| !observed.is_rebuilding(view.job));
-    let plan = plan_job(&serving, now_ms);
-    // Serving instances come first. Both plans share one serial for ids, so only one of them may
-    // create an instance.
-    if !plan.actions.is_empty() {
-        return plan;
+    let stable = job.stable_job();
+    let mut plan = plan_part(view, stable.as_ref().unwrap_or(job), now_ms, &|observed| {
+        !is_run(observed) && !is_canary(observed) && !observed.is_rebuilding(job)
+    });
+    if let Some(canary) = job.canary_job() {
+        plan.or_else(|| plan_part(view, &canary, now_ms, &is_canary));
     }
-    let rebuild = rebuild_job(view.job, next);
-    let mut rebuild_view = JobView { job: &rebuild, ..view.clone() };
-    rebuild_view.instances.retain(|observed| observed.is_rebuilding(view.job));
-    let ReconcilePlan { actions, wake_at_ms, needs_capacity } = plan_job(&rebuild_view, now_ms);
-    ReconcilePlan {
-        actions,
-        wake_at_ms: plan.wake_at_ms.into_iter().chain(wake_at_ms).min(),
-        needs_capacity: plan.needs_capacity || needs_capacity,
+    if let Some(next) = job.directories.next {
+        let rebuild = rebuild_job(job, next);
+        plan.or_else(|| plan_part(view, &rebuild, now_ms, &|i| i.is_rebuilding(job)));
     }
+    plan.or_else(|| Planner::new(view, now_ms).plan_runs());
+    plan
+}
+
+impl ReconcilePlan {
+    /// Adds the plan for other instances of the job, unless this one has actions. All plans share
+    /// one serial for ids, so only one of them may create instances.
+    fn or_else(&mut self, next: impl FnOnce() -> Self) {
+        if self.actions.is_empty() {
+            let Self { actions, wake_at_ms, needs_capacity } = next();
+            self.actions = actions;
+            self.wake_at_ms = self.wake_at_ms.into_iter().chain(wake_at_ms).min();
+            self.needs_capacity |= needs_capacity;
+        }
+    }
+}
+
+/// Plans the instances that `belongs` selects as those of `job`.
+fn plan_part(
+    view: &JobView<'_>,
+    job: &Job,
+    now_ms: u64,
+    belongs: &dyn Fn(&ObservedInstance<'_>) -> bool,
+) -> ReconcilePlan {
+    let cluster =
+        view.cluster.filter(|_| view.job.stable.is_some()).map(|all| all.for_version(job));
+    let mut part = JobView { job, cluster: cluster.as_ref().or(view.cluster), ..view.clone() };
+    part.instances.retain(belongs);
+    plan_job(&part, now_ms)
 }
 
 /// Returns the single-instance job that rebuilds `directory`.
@@ -122,15 +154,7 @@ fn rebuild_job(job: &Job, directory: u32) -> Job {
 }
 
 fn plan_job(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
-    let is_established = view.cluster.is_some()
-        && view.instances.iter().any(|i| i.is_current(view.job) && i.has_served());
-    let mut planner = Planner {
-        view,
-        now_ms,
-        is_established,
-        plan: ReconcilePlan::default(),
-        starts: Vec::new(),
-    };
+    let mut planner = Planner::new(view, now_ms);
     match view.job.state {
         JobState::Run => planner.plan_running(),
         JobState::Remove | JobState::Stop => planner.plan_shutdown(),
@@ -142,7 +166,8 @@ fn plan_job(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
 struct Planner<'a> {
     view: &'a JobView<'a>,
     now_ms: u64,
-    /// Whether the current version has served in a cluster, so new instances are replacements.
+    /// Whether the current version has served in a cluster or while a dependency is in a rollout.
+    /// New instances are then replacements.
     is_established: bool,
     plan: ReconcilePlan,
     /// Instances that can start as soon as they are placed.
@@ -155,10 +180,43 @@ enum PendingStart<'a> {
 }
 
 impl<'a> Planner<'a> {
+    fn new(view: &'a JobView<'a>, now_ms: u64) -> Self {
+        let is_established = (view.cluster.is_some() || view.awaits_rollout)
+            && view.instances.iter().any(|i| i.is_current(view.job) && i.has_served());
+        Self { view, now_ms, is_established, plan: ReconcilePlan::default(), starts: Vec::new() }
+    }
+
+    fn new_instance(&self, slot: u32) -> Instance {
+        let JobView { job, serial, .. } = self.view;
+        Instance {
+            id: format!("{}-{slot}-{serial}", job.spec.name),
+            app: job.app.clone(),
+            service: job.spec.name.clone(),
+            slot,
+            version: job.version.clone(),
+            restart_nonce: job.restart_nonce,
+            directory: job.directories.current,
+            node: None,
+            desired: Desired::Hold,
+            on_standby: false,
+            wait_reasons: Vec::new(),
+            failures: 0,
+            restarts: 0,
+            not_before_ms: 0,
+            created_ms: self.now_ms,
+            reservation: self.view.cluster.map(|_| Reservation::of(&job.spec)),
+            previous_exit: None,
+            run: None,
+        }
+    }
+
     fn plan_running(&mut self) {
         let view = self.view;
-        let desired: Vec<_> =
-            view.cluster.map_or_else(|| (0..view.job.spec.instances).collect(), ClusterView::slots);
+        let desired: Vec<_> = match view.cluster {
+            _ if view.job.spec.schedule.is_some() => Vec::new(),
+            Some(cluster) => cluster.slots(),
+            None => (0..view.job.spec.instances).collect(),
+        };
         let is_wanted = |i: &&ObservedInstance<'a>| desired.binary_search(&i.instance.slot).is_ok();
         for surplus in view.instances.iter().filter(|observed| !is_wanted(observed)) {
             self.stop_or_remove(*surplus);
@@ -177,16 +235,15 @@ impl<'a> Planner<'a> {
         // and a version that fails in an earlier slot halts the update anyway.
         let is_last = slots.iter().filter(|slot| slot.old.is_some()).count() == 1;
         slots.iter_mut().for_each(|slot| slot.is_last_to_update = is_last);
-        // Replace the next outdated slot only when all slots are serving and none is being
-        // replaced.
-        let all_stable =
-            slots.iter().all(|slot| slot.is_stable() && self.stable_at_ms(slot).is_none());
-        // Prefer a slot whose instance is not ready, which costs the least to replace.
-        let outdated = slots.iter_mut().filter(|slot| slot.is_outdated());
-        let is_ready = |slot: &&mut SlotInstances<'_>| slot.old.is_some_and(|old| old.is_ready());
-        if all_stable && let Some(next) = outdated.min_by_key(is_ready) {
-            next.should_replace = true;
-        }
+        // Slots that are down or being replaced count against `update.parallel`.
+        let busy =
+            slots.iter().filter(|slot| !slot.is_stable() || self.stable_at_ms(slot).is_some());
+        let parallel = view.job.spec.update_parallel.unwrap_or(1) as usize;
+        let free = parallel.saturating_sub(busy.count());
+        // Prefer slots whose instances are not ready, which cost the least to replace.
+        let mut outdated: Vec<_> = slots.iter_mut().filter(|slot| slot.is_outdated()).collect();
+        outdated.sort_by_key(|slot| slot.old.is_some_and(|old| old.is_ready()));
+        outdated.into_iter().take(free).for_each(|next| next.should_replace = true);
         for slot in &mut slots {
             // A move that starts first takes no instance away, so it need not wait for its turn.
             slot.should_replace |= self.is_moving(slot) && !self.stops_first(slot);
@@ -226,7 +283,7 @@ impl<'a> Planner<'a> {
         if !may_create {
             return;
         }
-        let JobView { job, serial, .. } = self.view;
+        let job = self.view.job;
         let last = slot.last_dead(self.view);
         let restart = match last {
             Some(last) if last.is_current(job) => {
@@ -240,23 +297,11 @@ impl<'a> Planner<'a> {
             None => RestartState::default(),
         };
         let mut instance = Instance {
-            id: format!("{}-{}-{serial}", job.spec.name, slot.number),
-            app: job.app.clone(),
-            service: job.spec.name.clone(),
-            slot: slot.number,
-            version: job.version.clone(),
-            restart_nonce: job.restart_nonce,
-            directory: job.directories.current,
-            node: None,
-            desired: Desired::Hold,
-            on_standby: false,
-            wait_reasons: Vec::new(),
             failures: restart.failures,
             restarts: last.map_or(0, |last| next_restart_count(last, job)),
             not_before_ms: restart.not_before_ms,
-            created_ms: self.now_ms,
-            reservation: self.view.cluster.map(|_| Reservation::of(&job.spec)),
             previous_exit: restart.previous_exit,
+            ..self.new_instance(slot.number)
         };
         instance.wait_reasons = self.check_blockers(slot, &instance);
         if instance.wait_reasons.is_empty() {
@@ -342,10 +387,19 @@ impl<'a> Planner<'a> {
     /// Returns the reasons, other than placement, why the slot's next instance cannot start. Stops
     /// its predecessor if that is the only blocker.
     fn check_blockers(&mut self, slot: &SlotInstances<'a>, instance: &Instance) -> Vec<String> {
-        let has_run = slot.current_attempted || instance.restarts > 0 || self.is_established;
+        // A slot whose old instance has crashed must not stay empty for a dependency's rollout.
+        let is_vacated = self.view.awaits_rollout
+            && self.view.job.spec.kind == Kind::Service
+            && slot.old.is_none()
+            && instance.previous_exit.as_ref().is_some_and(|exit| exit.failure);
+        let has_run =
+            slot.current_attempted || instance.restarts > 0 || self.is_established || is_vacated;
         let mut wait_reasons = self.blockers_outside_slot(instance, has_run);
         let blocking_old = slot.old.filter(|_| self.stops_first(slot));
-        let is_occupied = blocking_old.is_some() || slot.stopping_count() > 0;
+        // A service that has just become a singleton may still have instances in other slots.
+        let has_rival = self.view.job.spec.singleton
+            && self.view.instances.iter().any(|i| i.instance.slot != slot.number);
+        let is_occupied = blocking_old.is_some() || slot.stopping_count() > 0 || has_rival;
         if !wait_reasons.is_empty() || !is_occupied || !self.view.job.spec.stops_first() {
             return wait_reasons;
         }

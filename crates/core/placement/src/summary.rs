@@ -4,7 +4,7 @@ use synod_spec::{Kind, RestartWhen};
 
 use crate::backoff::{NEVER_MS, backoff, format_delay, given_up_message};
 use crate::observed::group_by_slot;
-use crate::{Desired, Instance, Job, JobState, ObservedInstance, Phase};
+use crate::{Desired, Instance, Job, JobState, ObservedInstance, Phase, RolloutTrack};
 
 /// The status of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,13 +66,32 @@ impl std::fmt::Display for ServiceState {
     }
 }
 
-/// Computes the job's status from its instances.
+/// Computes the job's status from its instances. During a rollout, only the stable ones count.
 #[must_use]
 pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
+    match job.open_rollout().zip(job.stable_job()) {
+        Some((rollout, stable)) if job.state == JobState::Run => {
+            let is_stable =
+                |i: &ObservedInstance<'_>| job.track(i.instance) == Some(RolloutTrack::Stable);
+            let instances: Vec<_> = instances.iter().copied().filter(is_stable).collect();
+            let mut summary = version_summary(&stable, &instances);
+            if matches!(summary.state, ServiceState::Ready | ServiceState::Updating) {
+                (summary.state, summary.reason) =
+                    (ServiceState::Updating, Some(rollout.describe()));
+            }
+            summary
+        }
+        _ => version_summary(job, instances),
+    }
+}
+
+fn version_summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
     let desired = if job.state == JobState::Run { job.spec.instances } else { 0 };
-    // A rebuilding instance does not affect the status, except that it must also exit when the
+    // A rebuild or a run does not affect the status, except that it must also exit when the
     // service stops.
-    let serving = instances.iter().filter(|observed| desired == 0 || !observed.is_rebuilding(job));
+    let serving = instances.iter().filter(|observed| {
+        desired == 0 || !observed.is_rebuilding(job) && observed.instance.run.is_none()
+    });
     let instances: &[_] = &serving.copied().collect::<Vec<_>>();
     let mut summary = JobSummary {
         app: job.app.clone(),
@@ -92,6 +111,9 @@ pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
             summary.reason = summary.reason.or_else(|| observed.status?.reason.clone());
         }
         return summary;
+    }
+    if job.spec.schedule.is_some() {
+        return JobSummary { state: ServiceState::Done, desired: 0, ..summary };
     }
     let slots: Vec<_> = slot_summaries(job, instances);
     let count = |test: fn(&SlotSummary) -> bool| {

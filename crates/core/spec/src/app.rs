@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::{
-    Artifact, ConfigSpec, Container, FileSource, Listener, Mesh, Placement, Reload, Resilience,
-    Resources, Route, SecretSource, Template,
+    Artifact, Autoscale, ConfigSpec, Container, FileSource, Listener, Mesh, Placement, Reload,
+    Resilience, Resources, RolloutPolicy, Route, SecretSource, TaskSchedule, Template,
 };
 
 /// An app with every default filled in.
@@ -60,6 +60,7 @@ pub struct Service {
     /// The absolute path of an instance's data directory. It may contain `${instance.slot}`.
     pub data: Option<Template>,
     pub build: Option<Build>,
+    /// In a manifest with `autoscale`, its minimum. In a job, the current count.
     pub instances: u32,
     /// The ports in the order of the manifest; the first is the default one.
     pub ports: Vec<Port>,
@@ -89,6 +90,13 @@ pub struct Service {
     /// The update order, if it differs from the default. [`Service::stops_first`] gives the
     /// effective order.
     pub update_order: Option<UpdateOrder>,
+    /// The number of instances that an update replaces at once; `None` for one.
+    pub update_parallel: Option<u32>,
+    pub rollout: Option<RolloutPolicy>,
+    pub autoscale: Option<Autoscale>,
+    pub schedule: Option<TaskSchedule>,
+    /// Whether at most one instance runs, with a fencing token.
+    pub singleton: bool,
     /// Applies to calls through the service's stable addresses.
     pub resilience: Resilience,
     /// `None` for a plain process.

@@ -26,3 +26,9 @@ impl Service {
         port.number.or(assigned).unwrap_or(FIRST_AUTO_PORT)
     }
 }
+
+/// The variable that holds a singleton's fencing token.
+pub const FENCING_TOKEN_VARIABLE: &str = "SYNOD_FENCING_TOKEN";
+
+/// The variable that holds the number of a task's scheduled or one-off run.
+pub const RUN_VARIABLE: &str = "SYNOD_RUN";

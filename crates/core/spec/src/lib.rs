@@ -4,6 +4,7 @@
 //! `app.toml`. Crates that only use the types depend on this crate and not on the parser.
 
 mod app;
+mod autoscale;
 mod config;
 mod config_usage;
 mod container;
@@ -17,9 +18,11 @@ mod placement;
 mod policy;
 mod probe;
 mod relocation;
+mod rollout;
 mod route;
 mod scheme;
 mod service;
+mod task_schedule;
 mod template;
 
 pub use app::{
@@ -27,6 +30,7 @@ pub use app::{
     Port, Probe, ProbeAction, Protocol, Restart, RestartWhen, Retention, SagaAction, SagaSpec,
     SagaStep, Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
 };
+pub use autoscale::Autoscale;
 pub use config::{
     ConfigFormat, ConfigSource, ConfigSpec, FileSource, Reload, SecretSource, check_file_name,
 };
@@ -34,7 +38,7 @@ pub use container::{
     Artifact, Container, Dockerfile, DockerfileBuild, Image, ImageSource, Mount, MountSource,
     NetworkMode, NodePull, Resources,
 };
-pub use conventions::{DATA_PATH, FILES_PATH, variable_name};
+pub use conventions::{DATA_PATH, FENCING_TOKEN_VARIABLE, FILES_PATH, RUN_VARIABLE, variable_name};
 pub use install::is_install_only;
 pub use listener::Listener;
 pub use mesh::{AllowRule, EgressRule, Mesh, MeshMode};
@@ -46,8 +50,10 @@ pub use policy::{
 };
 pub use probe::ProbeRole;
 pub use relocation::{NODE_DIR, PROJECT_DIR, path_on_node};
+pub use rollout::{BasisPoints, Gate, RolloutPolicy};
 pub use route::{
     AggregatePart, DirectResponse, ROUTE_TIMEOUT, Redirect, Rewrite, Route, RouteAction,
     RouteConditions, RouteTarget, RouteTls, ServicePort, StickyKey,
 };
+pub use task_schedule::{RunOverlap, TaskSchedule};
 pub use template::{EndpointPart, Template, TemplateSegment};

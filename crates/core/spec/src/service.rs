@@ -39,6 +39,20 @@ impl Service {
         self.place.per_node || slot < self.instances
     }
 
+    /// Returns the reason why only the manifest's `instances` can set the number of instances.
+    #[must_use]
+    pub fn scaling_obstacle(&self) -> Option<&'static str> {
+        let obstacles = [
+            (self.external.is_some(), "Synod does not run its instances"),
+            (self.kind == Kind::Task, "it is a task"),
+            (self.place.per_node, "a daemon has one instance on each node"),
+            (self.singleton, "it is a singleton"),
+            (self.data.is_some() || self.owns_volume(), "each instance has its own data"),
+            (self.fixed_host_ports().next().is_some(), "its instances cannot share a fixed port"),
+        ];
+        obstacles.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+
     /// Returns the data directories of all instances.
     pub fn directories(&self) -> impl Iterator<Item = PathBuf> + '_ {
         let count = if self.data.is_some() { self.instances } else { 0 };
@@ -97,7 +111,7 @@ impl Service {
         let has_state = self.data.is_some() || self.owns_volume() || is_sole_writer;
         let only_serves_requests =
             self.kind == Kind::Service && !self.ports.is_empty() && is_balanced;
-        if only_serves_requests && !has_state {
+        if only_serves_requests && !has_state && !self.singleton {
             UpdateOrder::StartFirst
         } else {
             UpdateOrder::StopFirst

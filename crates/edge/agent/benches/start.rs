@@ -100,6 +100,11 @@ async fn declare_app(store: &MemoryStore) {
         },
         stop: Stop { signal: "KILL".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        update_parallel: None,
+        rollout: None,
+        autoscale: None,
+        schedule: None,
+        singleton: false,
         container: None,
         artifact: None,
         resources: Resources::default(),
@@ -147,6 +152,10 @@ async fn declare_app(store: &MemoryStore) {
         manual_restart_nonce: 0,
         bindings: Bindings::default(),
         values_digest: None,
+        stable: None,
+        rollout: None,
+        scaling: None,
+        runs: Default::default(),
     };
     put(store, &keys::app("bench"), &record).await;
     put(store, &keys::job("bench", "web"), &job).await;
@@ -175,6 +184,7 @@ fn instance(serial: u64, desired: Desired) -> Instance {
         not_before_ms: 0,
         created_ms: serial,
         reservation: None,
+        run: None,
         previous_exit: None,
     }
 }

@@ -47,6 +47,9 @@ pub struct ApplyBody {
     /// Keeps stopped services stopped, and an app that was taken down stays down.
     #[serde(default)]
     pub on_save: bool,
+    /// Updates services without their canary, and promotes their open rollouts.
+    #[serde(default)]
+    pub skip_canary: bool,
     /// The content of each configuration with `file` or `value`. An absent one keeps its version.
     #[serde(default)]
     pub configs: BTreeMap<String, ConfigContent>,

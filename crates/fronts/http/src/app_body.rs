@@ -30,6 +30,7 @@ pub(crate) fn validate(
         mut caller_env,
         force,
         on_save,
+        skip_canary,
         configs,
         secrets,
         author,
@@ -45,7 +46,7 @@ pub(crate) fn validate(
     if let Some(environment) = &mut caller_env {
         remove_secret_sources(&app, environment);
     }
-    let params = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
+    let params = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save, skip_canary };
     let note = ChangeNote::new(synod_rest::author(author), message, now_ms());
     let request = DeployRequest { params, configs, secrets, note, rollback_to: None };
     let app = &request.params.app;

@@ -83,6 +83,7 @@ fn deploy_request(
         orphan_after_ms: record.orphan_after_ms,
         force: false,
         on_save: false,
+        skip_canary: false,
     });
     request.rollback_to = Some(target.summary.number);
     request

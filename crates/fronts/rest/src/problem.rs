@@ -65,6 +65,7 @@ pub enum ProblemKind {
     MemberNotFound,
     MessageTaken,
     MethodNotAllowed,
+    CannotChangeService,
     CannotRebuild,
     CannotRollBack,
     NodeInUse,
@@ -215,6 +216,12 @@ impl ProblemKind {
             Self::MethodNotAllowed => {
                 (S::METHOD_NOT_ALLOWED, "method-not-allowed", "The method is not allowed", None)
             }
+            Self::CannotChangeService => (
+                S::CONFLICT,
+                "cannot-change-service",
+                "The service does not allow this change",
+                None,
+            ),
             Self::CannotRebuild => {
                 (S::CONFLICT, "not-rebuilt", "The read model cannot be rebuilt now", None)
             }

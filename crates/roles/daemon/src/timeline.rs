@@ -306,6 +306,7 @@ mod tests {
             not_before_ms: 0,
             created_ms: 0,
             reservation: None,
+            run: None,
             previous_exit,
         };
         let service = ServiceStatus {
@@ -313,6 +314,13 @@ mod tests {
             digest: None,
             resources: Default::default(),
             restart_when: Default::default(),
+            rollout: None,
+            autoscale: None,
+            scaling: None,
+            singleton: false,
+            schedule: None,
+            runs: Default::default(),
+            exited_runs: Vec::new(),
             external: None,
             meshed: false,
             name: "web".into(),

@@ -17,10 +17,12 @@ use crate::DeployError;
 
 pub use apply::DeployRequest;
 pub use change::ChangeOutcome;
+pub use revert::RevertOutcome;
 
 mod apply;
 mod change;
 mod pending;
+mod revert;
 #[cfg(test)]
 mod tests;
 

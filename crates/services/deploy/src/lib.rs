@@ -8,6 +8,6 @@ mod deployer;
 mod error;
 mod values;
 
-pub use deployer::{ChangeOutcome, DeployRequest, Deployer};
+pub use deployer::{ChangeOutcome, DeployRequest, Deployer, RevertOutcome};
 pub use error::DeployError;
 pub use synod_config::ConfigChange;

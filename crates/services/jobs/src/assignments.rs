@@ -15,7 +15,8 @@ use crate::{AppRecord, StatusWriter, node_filter};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     pub instance: Arc<Instance>,
-    /// The current job, which may be newer than the instance.
+    /// The current job, which may be newer than the instance. For a run, or a rollout's stable
+    /// instance, it is that [variant](Job::variant_for).
     pub job: Arc<Job>,
     pub app: Arc<AppRecord>,
     /// The instance's stored status when the watch was opened or the assignment last changed.
@@ -39,6 +40,7 @@ impl Assignment {
         let job = &self.job;
         job.spec.kind == Kind::Task
             && job.state == JobState::Run
+            && self.instance.run.is_none()
             && job.spec.has_slot(self.instance.slot)
             && self.instance.restart_nonce >= job.manual_restart_nonce
             && !self.is_current()
@@ -215,7 +217,8 @@ impl AssignmentWatch {
 
     fn read_environment_ids(&self) -> BTreeSet<String> {
         let jobs = self.mirror.apps.values().flat_map(|state| state.jobs.values());
-        let all = jobs.filter_map(|job| job.value.environment.as_ref());
+        let all =
+            jobs.flat_map(|job| job.value.versions()).filter_map(|job| job.environment.as_ref());
         all.filter(|environment| environment.node == self.node)
             .map(|environment| environment.id.clone())
             .collect()
@@ -242,7 +245,10 @@ impl AssignmentWatch {
                 let Some(record) = &state.record else { continue };
                 let assignment = Assignment {
                     instance: instance.clone(),
-                    job: job.value.clone(),
+                    job: job
+                        .value
+                        .variant_for(instance)
+                        .map_or_else(|| job.value.clone(), Arc::new),
                     app: record.value.clone(),
                     status: state.statuses.get(&instance.id).cloned(),
                 };

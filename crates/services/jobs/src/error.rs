@@ -135,7 +135,7 @@ pub enum ApplyError {
     SaveEnvironment { reason: String },
 }
 
-/// An error from taking an app down, or from restarting, stopping or rebuilding a service. Nothing
+/// An error from taking an app down, or from another command for one service. Nothing
 /// was changed, unless the store reports an unknown outcome.
 #[derive(Clone, Debug, ThisError)]
 pub enum AppChangeError {
@@ -150,6 +150,9 @@ pub enum AppChangeError {
     NotFound(#[from] NotFoundError),
     #[error("{service} cannot be rebuilt: {reason}")]
     CannotRebuild { service: String, reason: String },
+    /// The service's settings or state do not allow the change.
+    #[error("cannot {action} {service}: {reason}")]
+    Refused { action: &'static str, service: String, reason: String },
     /// The app is being taken down.
     #[error("app `{app}` is being taken down; apply it again to keep it")]
     Removing { app: String },

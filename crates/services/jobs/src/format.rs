@@ -13,6 +13,7 @@ mod container;
 mod events;
 mod instance;
 mod mesh;
+mod rollout;
 mod route;
 mod saga;
 mod service;
@@ -36,8 +37,10 @@ pub use app::required_format;
 /// secrets, and format 5 resilience and the conditions, actions and policies of routes. Format 6
 /// added containers, artifacts, limits, published ports, `restart.when` and `merge_otel_env`.
 /// Format 7 added placement, format 8 external services and `consul`, and format 9 the mesh and a
-/// route's `for`.
-pub const NEWEST_FORMAT: u32 = 9;
+/// route's `for`. Format 10 added rollouts, autoscaling, singletons and the runs of tasks.
+pub const NEWEST_FORMAT: u32 = 10;
+
+pub(crate) const ROLLOUT_FORMAT: u32 = 10;
 
 /// A type that is serialized through a separate representation.
 pub trait HasRepr: Sized {

@@ -20,7 +20,7 @@ use crate::retained_directories::RetainedDirectories;
 use crate::version::version;
 use crate::{
     AppChangeError, AppFingerprints, AppOverview, AppReadError, AppRecord, AppState, AppStatus,
-    ApplyError, ApplyParams, CallerEnvironment, NotFoundError, StatusWatch,
+    ApplyError, ApplyParams, CallerEnvironment, NotFoundError, ReleaseContext, StatusWatch,
 };
 
 pub use prepare::{JobValues, PreparedApply, RunningApps};
@@ -31,6 +31,8 @@ mod mesh_support;
 mod node_formats;
 mod prepare;
 mod rebuild;
+mod rollout_start;
+mod service_commands;
 
 /// The number of attempts for an operation that conflicts with concurrent writes.
 const MAX_ATTEMPTS: usize = 16;
@@ -74,7 +76,7 @@ impl Jobs {
     /// Fails if the app's name belongs to another manifest, its data is on another node, or the
     /// store fails.
     pub async fn plan(&self, apply: &ApplyParams) -> Result<ApplyPlan, ApplyError> {
-        Ok(self.prepare_apply(apply, &BTreeMap::new()).await?.plan)
+        Ok(self.prepare_apply(apply, &BTreeMap::new(), &ReleaseContext::default()).await?.plan)
     }
 
     /// Makes the manifest the app's desired state. Unchanged services are not touched.
@@ -93,7 +95,8 @@ impl Jobs {
     ) -> BoxFuture<'a, Result<ApplyPlan, ApplyError>> {
         Box::pin(async move {
             for _ in 0..MAX_ATTEMPTS {
-                let prepared = self.prepare_apply(apply, &BTreeMap::new()).await?;
+                let prepared =
+                    self.prepare_apply(apply, &BTreeMap::new(), &ReleaseContext::default()).await?;
                 self.save_environments(&prepared).await?;
                 match self.commit(prepared.txn).await {
                     Ok(true) => return Ok(prepared.plan),
@@ -116,7 +119,10 @@ impl Jobs {
     pub async fn down(&self, app: &str) -> Result<(), AppChangeError> {
         self.update(app, |record, jobs| {
             record.state = AppState::Remove;
-            jobs.iter_mut().for_each(|job| job.state = JobState::Remove);
+            for job in jobs {
+                job.state = JobState::Remove;
+                job.runs.cancel_all("the app was taken down");
+            }
             Ok(())
         })
         .await
@@ -157,10 +163,15 @@ impl Jobs {
                     None => job.state == JobState::Run,
                 };
                 if is_selected {
-                    job.restart_nonce += 1;
-                    job.manual_restart_nonce = job.restart_nonce;
+                    if job.stable.is_some() {
+                        service_commands::restart_in_rollout(job)?;
+                    } else {
+                        job.restart_nonce += 1;
+                        job.manual_restart_nonce = job.restart_nonce;
+                        job.rollout = None;
+                        refresh_fingerprints(job, record, files)?;
+                    }
                     job.state = JobState::Run;
-                    refresh_fingerprints(job, record, files)?;
                     restarted.push(job.spec.name.clone());
                 }
             }
@@ -179,6 +190,7 @@ impl Jobs {
             ensure_not_removing(record)?;
             let index = find_job(jobs, service)?;
             jobs[index].state = JobState::Stop;
+            jobs[index].runs.cancel_all("the task was stopped");
             Ok(())
         })
         .await
@@ -403,7 +415,8 @@ impl From<AppTxn> for Txn {
 
 /// Returns the condition that a key was last written at `revision`. Zero means that the key is
 /// absent.
-pub(crate) fn unchanged_condition(key: String, revision: Revision) -> Compare {
+#[must_use]
+pub fn unchanged_condition(key: String, revision: Revision) -> Compare {
     let check = KeyCheck::ModRevision(CompareOp::Equal, revision);
     Compare { keyspace: SYNOD, range: KeyRange::key(key), check }
 }

@@ -12,6 +12,7 @@
 //! | `nodes/<node>` | [`Node`](synod_placement::Node), under the node's lease | the node's agent |
 //! | `directories/<app>/<service>` | the directory state of a deleted job | [`ControlLoop`](crate::ControlLoop) |
 //! | `external/<app>/<service>` | [`ExternalEndpoints`](crate::ExternalEndpoints) | each server that has a Consul catalog |
+//! | `rollouts/<app>/<service>` | [`RolloutProgress`](synod_placement::RolloutProgress) | the loop that drives rollouts |
 //! | `loops/jobs` | the holder's name, under its lease | the process whose [`ControlLoop`](crate::ControlLoop) runs |
 //!
 //! The control loop deletes removed jobs, instances, statuses and apps. Data directories stay on
@@ -34,6 +35,8 @@ pub const INSTANCES: &str = "instances/";
 pub const JOBS: &str = "jobs/";
 /// The key prefix of nodes.
 pub const NODES: &str = "nodes/";
+/// The key prefix of the progress of rollouts.
+pub const ROLLOUTS: &str = "rollouts/";
 /// The key prefix of instance statuses.
 pub const STATUS: &str = "status/";
 
@@ -75,6 +78,11 @@ pub fn instances(app: &str) -> String {
 }
 
 #[must_use]
+pub fn rollout(app: &str, service: &str) -> String {
+    format!("{ROLLOUTS}{app}/{service}")
+}
+
+#[must_use]
 pub fn status(app: &str, id: &str) -> String {
     format!("{STATUS}{app}/{id}")
 }
@@ -111,6 +119,10 @@ pub enum ObjectKey<'a> {
     Node {
         node: &'a str,
     },
+    Rollout {
+        app: &'a str,
+        service: &'a str,
+    },
     Status {
         app: &'a str,
         /// The instance's id.
@@ -134,6 +146,7 @@ impl<'a> ObjectKey<'a> {
             "instances" => pair.map(|(app, id)| Self::Instance { app, id }),
             "jobs" => pair.map(|(app, service)| Self::Job { app, service }),
             "nodes" => single.map(|node| Self::Node { node }),
+            "rollouts" => pair.map(|(app, service)| Self::Rollout { app, service }),
             "status" => pair.map(|(app, id)| Self::Status { app, id }),
             _ => None,
         }

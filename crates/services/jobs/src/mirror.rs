@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_controller::{RangeUpdate, RangeWatcher, VersionedRecord, list};
-use synod_placement::{Instance, InstanceStatus, Job, JobSummary, Node, ObservedInstance, summary};
+use synod_placement::{
+    Instance, InstanceStatus, Job, JobSummary, Node, ObservedInstance, RolloutProgress,
+    RolloutTrack, summary,
+};
 use synod_store::{Error as StoreError, EventKind, KeyRange, KeyValue, Revision, SYNOD, Store};
 
 use crate::external::{self, ExternalEndpoints};
 use crate::format;
 use crate::keys::{self, CorruptValueError, ObjectKey};
-use crate::status::{AppOverview, AppStatus, InstanceReport, ServiceStatus};
+use crate::status::{AppOverview, AppStatus, InstanceReport, RolloutStatus, ServiceStatus};
 use crate::{AppReadError, AppRecord, NotFoundError};
 
 /// A value with the revision that wrote it.
@@ -29,6 +32,8 @@ pub struct MirroredApp {
     pub jobs: BTreeMap<String, Versioned<Job>>,
     pub instances: BTreeMap<String, Versioned<Instance>>,
     pub statuses: BTreeMap<String, InstanceStatus>,
+    /// By service.
+    pub progress: BTreeMap<String, RolloutProgress>,
     /// By service.
     external: BTreeMap<String, ExternalEndpoints>,
     /// Values that cannot be read, by key.
@@ -50,6 +55,7 @@ impl MirrorScope<'_> {
                 KeyRange::prefix(keys::external(app, "")),
                 KeyRange::prefix(keys::jobs(app)),
                 KeyRange::prefix(keys::instances(app)),
+                KeyRange::prefix(keys::rollout(app, "")),
                 KeyRange::prefix(keys::statuses(app)),
             ],
         }
@@ -61,7 +67,8 @@ impl MirrorScope<'_> {
 pub struct JobsMirror {
     pub revision: Revision,
     pub apps: BTreeMap<String, MirroredApp>,
-    pub(crate) nodes: BTreeMap<String, Node>,
+    /// The nodes that hold their lease.
+    pub nodes: BTreeMap<String, Node>,
 }
 
 impl JobsMirror {
@@ -105,6 +112,7 @@ impl JobsMirror {
             | ObjectKey::External { app, .. }
             | ObjectKey::Instance { app, .. }
             | ObjectKey::Job { app, .. }
+            | ObjectKey::Rollout { app, .. }
             | ObjectKey::Status { app, .. } => app,
             ObjectKey::Node { node } => {
                 let value = (kind == EventKind::Put).then(|| keys::decode::<Node>(kv));
@@ -135,6 +143,11 @@ impl JobsMirror {
                 insert_or_remove(&mut state.jobs, service, value);
             }
             ObjectKey::Node { .. } => {}
+            ObjectKey::Rollout { service, .. } => {
+                // Without a readable value, the step's time starts again.
+                let value = (kind == EventKind::Put).then(|| keys::decode(kv).ok());
+                insert_or_remove(&mut state.progress, service, value.flatten());
+            }
             ObjectKey::Status { id, .. } => {
                 let value = state.decode(kind, kv);
                 insert_or_remove(&mut state.statuses, id, value);
@@ -144,6 +157,12 @@ impl JobsMirror {
             self.apps.remove(app);
         }
         true
+    }
+
+    /// Returns the jobs of the apps whose values are all readable.
+    pub fn readable_jobs(&self) -> impl Iterator<Item = (&MirroredApp, &Versioned<Job>)> {
+        let apps = self.apps.values().filter(|state| state.corrupt.is_empty());
+        apps.flat_map(|state| state.jobs.values().map(move |job| (state, job)))
     }
 
     /// Returns the app, if it exists and all its values are readable.
@@ -174,6 +193,7 @@ impl MirroredApp {
             && self.instances.is_empty()
             && self.statuses.is_empty()
             && self.external.is_empty()
+            && self.progress.is_empty()
             && self.corrupt.is_empty()
     }
 
@@ -207,6 +227,13 @@ impl MirroredApp {
         dependents
     }
 
+    /// Returns a service in an open rollout that `service` depends on, directly or indirectly.
+    #[must_use]
+    pub fn rollout_dependency(&self, service: &str) -> Option<&str> {
+        let open = self.jobs.iter().filter(|(_, job)| job.value.open_rollout().is_some());
+        open.map(|(name, _)| name.as_str()).find(|name| self.dependents(name).contains(service))
+    }
+
     pub(crate) fn summary(&self, job: &Job) -> JobSummary {
         let name = &job.spec.name;
         external::summarize(job, self.external.get(name), summary(job, &self.instances_of(name)))
@@ -238,7 +265,20 @@ impl MirroredApp {
     }
 
     fn service_status(&self, name: &str, job: &Job) -> ServiceStatus {
-        let observed = self.instances_of(name);
+        let (runs, observed): (Vec<_>, Vec<_>) = self
+            .instances_of(name)
+            .into_iter()
+            .partition(|observed| observed.instance.run.is_some() && observed.is_exited());
+        let rollout = job.rollout.clone().map(|state| {
+            let canaries = observed.iter().map(|observed| observed.instance);
+            let canaries = canaries.filter(|it| job.track(it) == Some(RolloutTrack::Canary));
+            RolloutStatus {
+                progress: self.progress.get(name).filter(|it| it.belongs_to(&state)).cloned(),
+                stable_version: job.stable.as_ref().map(|stable| stable.version.clone()),
+                canary_instances: canaries.map(|instance| instance.id.clone()).collect(),
+                state,
+            }
+        });
         let report = |observed: &ObservedInstance<'_>| InstanceReport {
             instance: observed.instance.clone(),
             status: observed.status.cloned(),
@@ -260,6 +300,13 @@ impl MirroredApp {
             resources: job.spec.resources,
             restart_when: job.spec.restart.when,
             restart_nonce: job.restart_nonce,
+            rollout,
+            autoscale: job.spec.autoscale,
+            scaling: job.scaling.clone(),
+            singleton: job.spec.singleton,
+            schedule: job.spec.schedule.clone(),
+            runs: job.runs.clone(),
+            exited_runs: runs.iter().map(report).collect(),
             instances: observed.iter().map(report).collect(),
         }
     }

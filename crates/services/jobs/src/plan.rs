@@ -6,8 +6,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use rollout::PlannedRollout;
 pub use values::{ValueKind, ValueRow};
 
+mod rollout;
 mod values;
 
 /// The number of ignored variables that a plan prints by name.
@@ -46,6 +48,9 @@ pub struct ApplyPlan {
     /// The number of the release that the apply made. Absent from a dry run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<u64>,
+    /// The canary and blue-green rollouts that the apply starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rollouts: Vec<PlannedRollout>,
 }
 
 /// The change to one object of an app.
@@ -142,6 +147,9 @@ impl fmt::Display for ApplyPlan {
         }
         for row in self.changes() {
             write!(f, "\n  {row}")?;
+        }
+        for rollout in &self.rollouts {
+            write!(f, "\n  {rollout}")?;
         }
         for note in &self.notes {
             write!(f, "\n  {note}")?;

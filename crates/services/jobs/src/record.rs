@@ -52,4 +52,18 @@ pub struct ApplyParams {
     /// Whether a file save triggered the apply. If so, stopped services stay stopped, and an app
     /// that was taken down stays down.
     pub on_save: bool,
+    /// Whether services with a canary are updated without it. A file save implies this for the
+    /// services that it changes.
+    pub skip_canary: bool,
+}
+
+/// The place of a change among the app's releases.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReleaseContext {
+    /// The newest release before the change; `None` if the change records no release.
+    pub newest: Option<u64>,
+    /// The release that the change restores.
+    pub restores: Option<u64>,
+    /// The service whose failed rollout is the reason for restoring it.
+    pub failed_service: Option<String>,
 }

@@ -9,9 +9,11 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use synod_placement::{
     Bindings, DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, NEVER_MS,
-    Phase, ServiceState,
+    Phase, Rollout, RolloutProgress, ScalingDecision, ServiceState, TaskRuns,
 };
-use synod_spec::{ExternalSource, Kind, Need, Port, Resources, RestartWhen, Route};
+use synod_spec::{
+    Autoscale, ExternalSource, Kind, Need, Port, Resources, RestartWhen, Route, TaskSchedule,
+};
 
 use crate::AppState;
 
@@ -120,11 +122,60 @@ pub struct ServiceStatus {
     /// Whether the instances have an identity in the mesh.
     #[serde(default, skip_serializing_if = "is_default")]
     pub meshed: bool,
+    /// The newest canary or blue-green rollout. A later update without one removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<RolloutStatus>,
+    /// The range and the targets of the instance count.
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Option<Autoscale>>"))]
+    pub autoscale: Option<Autoscale>,
+    /// The last decision of `synod scale` or the autoscaler.
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(with = "crate::format::ReprOf<Option<ScalingDecision>>")
+    )]
+    pub scaling: Option<ScalingDecision>,
+    /// Whether at most one instance runs. The last number in its id is its fencing token.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub singleton: bool,
+    /// The schedule of a task.
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Option<TaskSchedule>>"))]
+    pub schedule: Option<TaskSchedule>,
+    /// The scheduled and one-off runs of a task.
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<TaskRuns>"))]
+    pub runs: TaskRuns,
+    /// The exited instances of `runs`, which `instances` omits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exited_runs: Vec<InstanceReport>,
     /// Incremented by each restart, including restarts for edited files. Not serialized.
     #[serde(skip)]
     pub restart_nonce: u64,
     /// The instances by slot, then by age.
     pub instances: Vec<InstanceReport>,
+}
+
+/// A rollout with its current measurements. Fields that end in `_bp` are in hundredths of a percent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RolloutStatus {
+    /// The policy, the phase and the outcome.
+    #[serde(with = "crate::format")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Rollout>"))]
+    pub state: Rollout,
+    /// The state of the running step.
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(with = "crate::format::ReprOf<Option<RolloutProgress>>")
+    )]
+    pub progress: Option<RolloutProgress>,
+    /// The version that serves until the rollout is promoted or reverted.
+    pub stable_version: Option<String>,
+    /// The ids of the new version's instances, until then.
+    pub canary_instances: Vec<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -199,6 +250,10 @@ impl ServiceStatus {
     #[must_use]
     pub fn keeps_failing(&self) -> bool {
         self.instances.iter().any(|report| {
+            // The rollout decides about failures of its new version.
+            if self.rollout.iter().any(|it| it.canary_instances.contains(&report.instance.id)) {
+                return false;
+            }
             let Instance { failures, not_before_ms, .. } = report.instance;
             // While an old instance still serves, only failures of the new version count.
             let is_down = report.status.as_ref().is_none_or(|s| s.pod_failure().is_some());
@@ -224,7 +279,9 @@ impl ServiceStatus {
     /// configurations and secrets yet.
     pub fn reloading_instances(&self) -> impl Iterator<Item = &InstanceStatus> {
         let is_current = |report: &&InstanceReport| {
-            report.instance.version == self.version && report.instance.desired == Desired::Run
+            report.instance.version == self.version
+                && report.instance.desired == Desired::Run
+                && report.instance.run.is_none()
         };
         let statuses = self.instances.iter().filter(is_current).flat_map(|report| &report.status);
         statuses.filter(|status| status.phase == Phase::Running && status.bindings != self.bindings)

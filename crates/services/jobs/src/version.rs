@@ -44,6 +44,11 @@ pub(crate) fn version(
         restart: _,
         stop,
         update_order: _,
+        update_parallel: _,
+        rollout: _,
+        autoscale: _,
+        schedule: _,
+        singleton,
         resilience: _,
         container,
         artifact,
@@ -80,6 +85,7 @@ pub(crate) fn version(
         artifact.as_ref().map(|artifact| ("artifact", to_json(&artifact.digest))),
         (*resources != Resources::default()).then(|| ("resources", to_json(resources))),
         merge_otel_env.then(|| ("merge_otel_env", to_json(merge_otel_env))),
+        singleton.then(|| ("singleton", to_json(singleton))),
     ];
     let fields = fields.into_iter().chain(added.into_iter().flatten());
     let fields = fields.map(|(name, text)| Ok((name, text.map_err(corrupt)?)));
@@ -131,6 +137,11 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         restart,
         stop,
         update_order,
+        update_parallel,
+        rollout,
+        autoscale,
+        schedule,
+        singleton,
         resilience,
         container,
         artifact,
@@ -151,7 +162,7 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         ("dir", *dir != new.dir),
         ("data", *data != new.data),
         ("build", *build != new.build),
-        ("instances", *instances != new.instances),
+        ("instances", *instances != new.instances || *autoscale != new.autoscale),
         ("ports", !same_ports),
         ("publish", same_ports && *ports != new.ports),
         ("needs", *needs != new.needs),
@@ -165,7 +176,14 @@ pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
         ("health", *health != new.health),
         ("restart", *restart != new.restart),
         ("stop", *stop != new.stop),
-        ("update", *update_order != new.update_order),
+        (
+            "update",
+            *update_order != new.update_order
+                || *update_parallel != new.update_parallel
+                || *rollout != new.rollout,
+        ),
+        ("schedule", *schedule != new.schedule),
+        ("singleton", *singleton != new.singleton),
         ("retry", resilience.retry != new.resilience.retry),
         ("deadline", resilience.deadline != new.resilience.deadline),
         ("breaker", resilience.breaker != new.resilience.breaker),

@@ -10,6 +10,7 @@
 mod diff;
 mod error;
 mod release;
+pub mod revert;
 pub mod rollback;
 mod setting_diff;
 mod settings;

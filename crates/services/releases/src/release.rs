@@ -59,7 +59,12 @@ pub enum ReleaseCause {
     /// A version of Synod without releases applied this state. The next change recorded it.
     Existing,
     /// An earlier release was restored.
-    Rollback { to: u64 },
+    Rollback {
+        to: u64,
+        /// The service whose failed rollout caused this.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        failed_service: Option<String>,
+    },
     /// A secret changed.
     Secret { name: String },
 }
@@ -70,7 +75,8 @@ impl fmt::Display for ReleaseCause {
             Self::Apply => f.write_str("apply"),
             Self::Config { name } => write!(f, "config {name}"),
             Self::Existing => f.write_str("existing state"),
-            Self::Rollback { to } => write!(f, "rollback to {to}"),
+            Self::Rollback { to, failed_service: None } => write!(f, "rollback to {to}"),
+            Self::Rollback { to, .. } => write!(f, "revert to {to}"),
             Self::Secret { name } => write!(f, "secret {name}"),
         }
     }

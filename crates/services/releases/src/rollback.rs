@@ -14,9 +14,16 @@ use crate::{Release, ReleaseCause, ReleaseError, ReleaseManifest, ReleaseSummary
 /// # Errors
 /// Fails if there is no such release.
 pub fn default_target(app: &str, releases: &[ReleaseSummary]) -> Result<u64, ReleaseError> {
-    let is_secret =
-        |release: &&ReleaseSummary| matches!(release.cause, ReleaseCause::Secret { .. });
-    let target = releases.iter().skip_while(is_secret).nth(1).map(|release| release.number);
+    let mut remaining = releases.iter();
+    let mut newest = u64::MAX;
+    let target = loop {
+        match remaining.find(|release| release.number <= newest).map(|release| &release.cause) {
+            Some(ReleaseCause::Secret { .. }) => {}
+            // Undoing a revert would deploy the version that failed.
+            Some(ReleaseCause::Rollback { to, failed_service: Some(_) }) => newest = *to,
+            _ => break remaining.next().map(|release| release.number),
+        }
+    };
     target.ok_or_else(|| ReleaseError::NoEarlierRelease { app: app.to_owned() })
 }
 
@@ -94,7 +101,7 @@ pub fn not_restored(
 }
 
 /// Returns the services whose build or source files differ from the target's, or are missing.
-fn changed_programs<'a>(
+pub(crate) fn changed_programs<'a>(
     target: &'a ReleaseManifest,
     current: &ReleaseManifest,
     on_disk: Option<&AppFingerprints>,
@@ -109,7 +116,7 @@ fn changed_programs<'a>(
     rebuilt.chain(edited).map(|(name, _)| name).collect()
 }
 
-fn uses_caller_environment(service: &Service) -> bool {
+pub(crate) fn uses_caller_environment(service: &Service) -> bool {
     !service.env_files.is_empty()
         || service.segments().any(|segment| matches!(segment, TemplateSegment::Env { .. }))
 }

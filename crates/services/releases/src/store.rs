@@ -129,7 +129,8 @@ impl ReleaseStore {
         Ok((release.summary.number, txn))
     }
 
-    async fn newest_number(&self, app: &str) -> Result<Option<u64>, ReleaseError> {
+    /// Returns `None` if the app has no releases.
+    pub async fn newest_number(&self, app: &str) -> Result<Option<u64>, ReleaseError> {
         let mut request = RangeRequest::new(self.control.id().await?, summaries(app));
         request.keys_only = true;
         let found = self.control.store().range(request, Consistency::Linearizable).await?;

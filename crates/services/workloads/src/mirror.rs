@@ -238,6 +238,7 @@ impl<'a> PodMirror<'a> {
             created_ms: self.now_ms,
             previous_exit: None,
             reservation: None,
+            run: None,
         }
     }
 

@@ -26,6 +26,10 @@ fn job(keys: &str) -> Job {
         directories: DataDirectories::default(),
         bindings: Bindings::default(),
         values_digest: None,
+        stable: None,
+        rollout: None,
+        scaling: None,
+        runs: Default::default(),
     }
 }
 

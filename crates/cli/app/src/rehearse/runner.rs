@@ -244,6 +244,7 @@ impl SeedRun<'_> {
             orphan_after_ms: Some(ORPHAN_AFTER_MS),
             force: false,
             on_save: false,
+            skip_canary: false,
         };
         let request = ApplyRequest {
             apply,

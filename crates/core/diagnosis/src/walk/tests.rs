@@ -63,6 +63,7 @@ fn failed(name: &str, cause: ExitCause, output: &[&str]) -> ServiceFacts {
         not_before_ms: 0,
         created_ms: 0,
         reservation: None,
+        run: None,
         previous_exit: Some(exit),
     };
     ServiceFacts {

@@ -40,6 +40,13 @@ impl<'a> ClusterView<'a> {
         Self { stranded_needs: BTreeSet::new(), cluster, job, demand: Demand::of(&job.spec), homes }
     }
 
+    /// Returns the view for one of the two versions of a rollout.
+    pub(crate) fn for_version(&self, job: &'a Job) -> Self {
+        let mut view = Self { job, demand: Demand::of(&job.spec), ..self.clone() };
+        view.homes.retain(|slot, _| job.spec.has_slot(*slot));
+        view
+    }
+
     /// Returns whether placing one of the job's slots decides the node of other slots. The caller
     /// must then record the first placement and plan again.
     #[must_use]

@@ -139,6 +139,7 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             not_before_ms: 995_000 + backoff,
             created_ms: 900_000,
             reservation: None,
+            run: None,
             previous_exit: None,
         };
         let status = status.map(|(phase, ready, failure)| InstanceStatus {

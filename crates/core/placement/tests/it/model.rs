@@ -89,6 +89,11 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         },
         stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        update_parallel: None,
+        rollout: None,
+        autoscale: None,
+        schedule: None,
+        singleton: false,
         container: None,
         artifact: None,
         resources: Resources::default(),
@@ -116,6 +121,10 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         manual_restart_nonce: 0,
         bindings: Bindings::default(),
         values_digest: None,
+        stable: None,
+        rollout: None,
+        scaling: None,
+        runs: Default::default(),
     }
 }
 
@@ -190,6 +199,7 @@ impl JobModel {
             needs: self.needs.clone(),
             dependents: self.dependents.clone(),
             must_release_data: self.must_release_data,
+            awaits_rollout: false,
             port_holders: self.port_holders.clone(),
             ports_to_release: self.ports_to_release.clone(),
             nodes: &nodes,

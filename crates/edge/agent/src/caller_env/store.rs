@@ -238,7 +238,15 @@ mod tests {
         let options = synod_manifest::ManifestOptions::default();
         let app = synod_manifest::parse(&text, Path::new("/app.toml"), &options).unwrap();
         let (builds, sources) = Default::default();
-        ApplyParams { app, builds, sources, orphan_after_ms: None, force: false, on_save: false }
+        ApplyParams {
+            app,
+            builds,
+            sources,
+            orphan_after_ms: None,
+            force: false,
+            on_save: false,
+            skip_canary: false,
+        }
     }
 
     #[tokio::test]

@@ -123,6 +123,11 @@ impl AgentHarness {
             },
             stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(20) },
             update_order: None,
+            update_parallel: None,
+            rollout: None,
+            autoscale: None,
+            schedule: None,
+            singleton: false,
             container: None,
             artifact: None,
             resources: Resources::default(),
@@ -358,6 +363,10 @@ fn job(service: &Service) -> Job {
         manual_restart_nonce: 0,
         bindings: Bindings::default(),
         values_digest: None,
+        stable: None,
+        rollout: None,
+        scaling: None,
+        runs: Default::default(),
     }
 }
 
@@ -379,6 +388,7 @@ pub(crate) fn instance(id: &str, service: &str, desired: Desired) -> Instance {
         not_before_ms: 0,
         created_ms: 1,
         reservation: None,
+        run: None,
         previous_exit: None,
     }
 }

@@ -243,6 +243,7 @@ impl StoreMirror {
                     }
                     set(&mut self.apps, app.to_owned(), value)
                 }
+                Some(ObjectKey::Rollout { .. }) => {}
                 Some(ObjectKey::External { app, service }) => {
                     self.upstreams.remove_service(app, service);
                     let key = pair(app, service);

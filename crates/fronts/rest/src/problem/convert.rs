@@ -139,6 +139,7 @@ impl From<AppChangeError> for Problem {
             AppChangeError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
             AppChangeError::NotFound(error) => error.into(),
             AppChangeError::CannotRebuild { .. } => Self::new(ProblemKind::CannotRebuild, detail),
+            AppChangeError::Refused { .. } => Self::new(ProblemKind::CannotChangeService, detail),
             AppChangeError::Removing { .. } => Self::new(ProblemKind::AppBeingRemoved, detail),
             AppChangeError::Store(error) => error.into(),
         }

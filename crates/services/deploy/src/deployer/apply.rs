@@ -117,17 +117,28 @@ impl PendingChange<'_> {
     ) -> Result<Option<ApplyPlan>, DeployError> {
         let (prepared, bindings) = self.prepare_apply(jobs, request).await?;
         jobs.save_environments(&prepared).await?;
+        self.commit_apply(request, prepared, &bindings).await
+    }
+
+    /// Returns `None` after a conflict.
+    pub(super) async fn commit_apply(
+        mut self,
+        request: &DeployRequest,
+        prepared: PreparedApply,
+        bindings: &Bindings,
+    ) -> Result<Option<ApplyPlan>, DeployError> {
+        let failed_service = self.failed_service.clone();
         let PreparedApply { mut plan, txn, record, previous, changes_app, .. } = prepared;
         self.extend(txn);
         if changes_app || plan.values.iter().any(ValueRow::is_changed) {
             let draft = ReleaseDraft {
                 note: self.note,
-                cause: request
-                    .rollback_to
-                    .map_or(ReleaseCause::Apply, |to| ReleaseCause::Rollback { to }),
+                cause: request.rollback_to.map_or(ReleaseCause::Apply, |to| {
+                    ReleaseCause::Rollback { to, failed_service }
+                }),
                 record: &record,
                 previous: previous.as_deref(),
-                bindings: &bindings,
+                bindings,
                 plan: Some(&plan),
             };
             plan.release = Some(self.add_release(draft).await?);
@@ -135,7 +146,7 @@ impl PendingChange<'_> {
         Ok(self.commit(&record.app.name).await?.then_some(plan))
     }
 
-    async fn prepare_apply(
+    pub(super) async fn prepare_apply(
         &mut self,
         jobs: &Jobs,
         request: &DeployRequest,
@@ -156,7 +167,8 @@ impl PendingChange<'_> {
         let mut values = self.values(app).await?;
         rows.extend(self.add_secrets(request, &mut values).await?);
         let job_values = values.for_jobs(app).map_err(|error| mention_drift(error, &rows))?;
-        let mut prepared = jobs.prepare_apply(&request.params, &job_values).await?;
+        let release = self.release_context(app, request.rollback_to).await?;
+        let mut prepared = jobs.prepare_apply(&request.params, &job_values, &release).await?;
         // A rollback must not undo a concurrent `down`.
         let is_down = prepared.previous.as_ref().is_none_or(|old| old.state == AppState::Remove);
         if is_down && request.rollback_to.is_some() {

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 
 use synod_config::{ConfigError, ConfigVersion, PreparedConfig};
 use synod_controller::ChangeNote;
-use synod_jobs::{AppRecord, RunningApps};
+use synod_jobs::{AppRecord, ReleaseContext, RunningApps};
 use synod_placement::{ConfigBinding, SecretBinding};
 use synod_releases::{ReleaseCause, ReleaseDraft};
 use synod_secrets::SecretError;
@@ -24,6 +24,10 @@ pub(super) struct PendingChange<'a> {
     pub(super) services: BTreeMap<String, Vec<String>>,
     /// The new release of each app.
     pub(super) releases: BTreeMap<String, u64>,
+    /// The service whose failed rollout the change reverts.
+    pub(super) failed_service: Option<String>,
+    /// The release of each app on which its jobs were prepared.
+    pub(super) base_releases: BTreeMap<String, u64>,
     txn: Txn,
     /// The versions that are current after the change, by app and name.
     configs: BTreeMap<(String, String), ConfigVersion>,
@@ -33,8 +37,18 @@ pub(super) struct PendingChange<'a> {
 
 impl<'a> PendingChange<'a> {
     pub(super) fn new(deployer: &'a Deployer, note: &'a ChangeNote) -> Self {
-        let (services, releases, txn, configs, added) = Default::default();
-        Self { deployer, note, services, releases, txn, configs, added }
+        let (services, releases, base_releases, txn, configs, added) = Default::default();
+        Self {
+            deployer,
+            note,
+            services,
+            releases,
+            failed_service: None,
+            base_releases,
+            txn,
+            configs,
+            added,
+        }
     }
 
     pub(super) fn extend(&mut self, txn: Txn) {
@@ -68,6 +82,23 @@ impl<'a> PendingChange<'a> {
         self.extend(txn);
         self.releases.insert(app, number);
         Ok(number)
+    }
+
+    /// Returns the context that rollouts need to find their stable release.
+    pub(super) async fn release_context(
+        &mut self,
+        app: &App,
+        restores: Option<u64>,
+    ) -> Result<ReleaseContext, DeployError> {
+        let has_rollouts = app.services.values().any(|service| service.rollout.is_some());
+        let mut newest = None;
+        if has_rollouts && self.deployer.control.is_supported() {
+            newest = self.deployer.releases.newest_number(&app.name).await?;
+        }
+        if let Some(number) = newest {
+            self.base_releases.entry(app.name.clone()).or_insert(number);
+        }
+        Ok(ReleaseContext { newest, restores, failed_service: self.failed_service.clone() })
     }
 
     /// Reads the running apps. Fails if the record of `app` is unreadable.
@@ -167,8 +198,12 @@ impl<'a> PendingChange<'a> {
         values: &AppValues,
         cause: ReleaseCause,
     ) -> Result<(), DeployError> {
-        let (txn, services) =
-            self.deployer.jobs.prepare_rebind(record, &values.for_jobs(&record.app)?).await?;
+        let release = self.release_context(&record.app, None).await?;
+        let (txn, services) = self
+            .deployer
+            .jobs
+            .prepare_rebind(record, &values.for_jobs(&record.app)?, &release)
+            .await?;
         self.extend(txn);
         if !services.is_empty() {
             self.services.insert(record.app.name.clone(), services);
@@ -188,7 +223,11 @@ impl<'a> PendingChange<'a> {
 
     /// Returns false after a conflict.
     pub(super) async fn commit(self, app: &str) -> Result<bool, DeployError> {
-        if !self.deployer.commit(app, self.txn).await? {
+        let is_outdated = self
+            .base_releases
+            .iter()
+            .any(|(app, base)| self.releases.get(app).is_some_and(|added| *added != base + 1));
+        if is_outdated || !self.deployer.commit(app, self.txn).await? {
             return Ok(false);
         }
         for added in &self.added {

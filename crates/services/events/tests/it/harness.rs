@@ -172,6 +172,7 @@ impl EventsHarness {
             not_before_ms: 0,
             created_ms: 1,
             reservation: None,
+            run: None,
             previous_exit: None,
         };
         let key = keys::instance("shop", &id);

@@ -74,6 +74,7 @@ impl AppPlanner<'_> {
         let view = JobView {
             job,
             instances,
+            awaits_rollout: state.rollout_dependency(service).is_some(),
             must_release_data: task_needs_data(state, &job.spec, &needs),
             port_holders: ports::port_holders(state, job),
             ports_to_release: ports::ports_to_release(state, service),

@@ -114,6 +114,9 @@ impl ActionBatch {
         }
         self.delete(KeyRange::key(keys::app(app)));
         self.delete(KeyRange::prefix(keys::statuses(app)));
+        if !state.progress.is_empty() {
+            self.delete(KeyRange::prefix(keys::rollout(app, "")));
+        }
     }
 
     fn edit(

@@ -135,7 +135,7 @@ fn earmark_vacant_slots(
     let jobs = state.jobs.values().map(|job| &*job.value);
     for job in jobs.filter(|job| job.state == JobState::Run && !job.is_movable()) {
         let demand = Demand::of(&job.spec);
-        if demand.reservation == Reservation::default() {
+        if demand.reservation == Reservation::default() || job.spec.schedule.is_some() {
             continue;
         }
         let mut placed = state.instances_of(&job.spec.name);

@@ -170,6 +170,7 @@ impl<'a> JobReconciler<'a> {
                     unplaced.into_iter().for_each(|name| self.mark_dirty(name));
                 }
             }
+            ObjectKey::Rollout { .. } => {}
             ObjectKey::Node { .. } => {
                 self.monitor.update(&self.mirror, &self.records);
                 self.mark_all();

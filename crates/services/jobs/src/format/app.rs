@@ -63,11 +63,30 @@ impl Serialize for ApplyParams {
             force: bool,
             #[serde(skip_serializing_if = "std::ops::Not::not")]
             on_save: bool,
+            #[serde(skip_serializing_if = "std::ops::Not::not")]
+            skip_canary: bool,
         }
-        let &Self { ref app, ref builds, ref sources, orphan_after_ms, force, on_save } = self;
+        let &Self {
+            ref app,
+            ref builds,
+            ref sources,
+            orphan_after_ms,
+            force,
+            on_save,
+            skip_canary,
+        } = self;
         let format = Some(required_format(app)).filter(|format| *format > FIRST_FORMAT);
         let (app, sources) = (app.to_repr(), sources.to_repr());
-        let repr = ApplyRepr { format, app, builds, sources, orphan_after_ms, force, on_save };
+        let repr = ApplyRepr {
+            format,
+            app,
+            builds,
+            sources,
+            orphan_after_ms,
+            force,
+            on_save,
+            skip_canary,
+        };
         repr.serialize(serializer)
     }
 }

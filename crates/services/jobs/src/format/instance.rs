@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use synod_controller::RecordDecodeError;
 use synod_placement::{
     Bindings, CallerEnvRef, DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus,
-    Job, JobState, Node, Phase, Reservation,
+    Job, JobState, Node, Phase, Reservation, Rollout, ScalingDecision, TaskRuns,
 };
 use synod_spec::Service;
 
@@ -20,6 +20,9 @@ impl StoredValue for Job {
     }
 
     fn format(&self) -> u32 {
+        if !self.runs.list.is_empty() {
+            return super::ROLLOUT_FORMAT;
+        }
         service::required_format(&self.spec)
     }
 }
@@ -61,6 +64,11 @@ fields!(Job {
     bindings: Bindings,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     values_digest: Option<String>,
+} optional {
+    stable: Option<Box<Job>>,
+    rollout: Option<Rollout>,
+    scaling: Option<ScalingDecision>,
+    runs: TaskRuns,
 });
 
 fn is_default(repr: &DirectoriesRepr) -> bool {
@@ -137,6 +145,7 @@ fields!(Instance {
     previous_exit: Option<Exit>,
 } optional {
     reservation: Option<Reservation>,
+    run: Option<u64>,
 });
 
 fields!(Reservation {} optional { cpu_millis: u64, memory: u64, ports: Vec<u16> });

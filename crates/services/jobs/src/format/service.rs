@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_spec::{
-    Artifact, Build, CatalogListing, Container, ExternalSource, FileSource, Health, Kind, Need,
-    NeedCondition, Placement, Port, Probe, ProbeAction, Protocol, Reload, Resilience, Resources,
-    Restart, RestartWhen, Service, Stop, Template, TemplateSegment, UpdateOrder,
+    Artifact, Autoscale, Build, CatalogListing, Container, ExternalSource, FileSource, Health,
+    Kind, Need, NeedCondition, Placement, Port, Probe, ProbeAction, Protocol, Reload, Resilience,
+    Resources, Restart, RestartWhen, RolloutPolicy, Service, Stop, TaskSchedule, Template,
+    TemplateSegment, UpdateOrder,
 };
 
 use super::config::{is_roll, roll};
@@ -53,6 +54,11 @@ fields!(Service {
     place: Placement,
     external: Option<ExternalSource>,
     consul: Option<CatalogListing>,
+    update_parallel: Option<u32>,
+    rollout: Option<RolloutPolicy>,
+    autoscale: Option<Autoscale>,
+    schedule: Option<TaskSchedule>,
+    singleton: bool,
 });
 
 fields!(CatalogListing { name: String } optional { tags: Vec<String> });
@@ -69,6 +75,14 @@ fields!(Placement {} optional {
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn required_format(service: &Service) -> u32 {
+    if service.update_parallel.is_some()
+        || service.rollout.is_some()
+        || service.autoscale.is_some()
+        || service.schedule.is_some()
+        || service.singleton
+    {
+        return super::ROLLOUT_FORMAT;
+    }
     if service.is_meshed() {
         return 9;
     }

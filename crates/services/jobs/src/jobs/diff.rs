@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use synod_placement::{
     Bindings, CallerEnvRef, DataDirectories, Desired, Instance, Job, JobState, ObservedInstance,
+    TaskRuns,
 };
 use synod_spec::{App, Need, Service};
 use synod_store::Revision;
 
+use super::rollout_start::{ChangeKind, JobChange};
 use super::{AppSnapshot, JobValues};
 use crate::caller_env::{choose_environment, ignored_variables, refresh_environment};
 use crate::keys::CorruptValueError;
@@ -15,10 +17,13 @@ use crate::mirror::MirroredApp;
 use crate::plan::{ApplyPlan, PlanChange, PlanRow, PlanTarget};
 use crate::retained_directories::inherit_directories;
 use crate::version::{changed_fields, version};
-use crate::{AppRecord, AppState, ApplyError, ApplyParams, CallerEnvironment, Sources};
+use crate::{
+    AppRecord, AppState, ApplyError, ApplyParams, CallerEnvironment, ReleaseContext, Sources,
+};
 
 mod access;
 mod events;
+mod live_state;
 mod mesh;
 mod route;
 
@@ -41,6 +46,7 @@ impl AppDiff {
         snapshot: &AppSnapshot,
         caller: Option<&dyn CallerEnvironment>,
         node: Option<&str>,
+        release: &ReleaseContext,
     ) -> Result<Self, ApplyError> {
         let default = node.map(|node| snapshot.state.default_environment(node));
         let target = caller.map(CallerEnvironment::reference).or(default.as_ref());
@@ -74,7 +80,7 @@ impl AppDiff {
             retired_rules: mesh::retired_rules(&snapshot.state, &apply.app),
         };
         let mut diff = Self { plan, record, jobs: Vec::new(), instances: Vec::new() };
-        diff.diff_services(apply, values, snapshot, caller, target)?;
+        diff.diff_services(apply, values, snapshot, caller, target, release)?;
         diff.diff_routes(apply, old);
         diff.plan.notes.extend(access::notes(old.map(|old| &old.app), &apply.app));
         old.inspect(|old| mesh::add_changes(&mut diff.plan, &old.app, &apply.app));
@@ -95,12 +101,20 @@ impl AppDiff {
         snapshot: &AppSnapshot,
         caller: Option<&dyn CallerEnvironment>,
         target: Option<&CallerEnvRef>,
+        release: &ReleaseContext,
     ) -> Result<(), CorruptValueError> {
         let existing = &snapshot.state.jobs;
         for (name, spec) in &apply.app.services {
             let build = self.record.builds.get(name).map(String::as_str);
             let values = values.get(name).cloned().unwrap_or_default();
             let old = existing.get(name);
+            // A revert has no caller, so each job keeps its environment or gets another job's.
+            let target = target.or_else(|| {
+                release.failed_service.as_ref()?;
+                old.into_iter()
+                    .chain(existing.values())
+                    .find_map(|job| job.value.environment.as_ref())
+            });
             let (caller, target) =
                 if spec.is_relocated() { (None, None) } else { (caller, target) };
             let (mut change, mut job) =
@@ -132,6 +146,19 @@ impl AppDiff {
                     job.get_or_insert_with(|| (*old.value).clone()).restart_nonce += 1;
                 }
             }
+            if let Some(old) = old.map(|old| &*old.value) {
+                let record = snapshot.state.record.as_ref().map(|record| &*record.value);
+                let changes_files = changed_file(apply, record, name).is_some()
+                    || record.is_some_and(|it| it.builds.get(name).map(String::as_str) != build);
+                let kind = change_kind(apply, release);
+                let update = JobChange { old, snapshot, release, kind, changes_files };
+                let mut new = job.clone().unwrap_or_else(|| old.clone());
+                live_state::plan_rollout(&update, &mut new, &mut self.plan, &mut change);
+                self.plan
+                    .notes
+                    .extend(live_state::scaling_note(&new, spec).filter(|_| !apply.on_save));
+                job = Some(new).filter(|new| job.is_some() || new != old);
+            }
             if change == PlanChange::Unchanged
                 && let Some(started_ms) = earliest_restart_ms(&snapshot.state, name)
             {
@@ -147,7 +174,9 @@ impl AppDiff {
             // Skip jobs that are already being removed.
             if old.value.state != JobState::Remove {
                 self.push_row(PlanTarget::Service, name, PlanChange::Remove);
-                self.jobs.push(Job { state: JobState::Remove, ..(*old.value).clone() });
+                let mut job = Job { state: JobState::Remove, ..(*old.value).clone() };
+                job.runs.cancel_all("the task was removed");
+                self.jobs.push(job);
             }
         }
         self.plan.ignored_variables = ignored_variables(&self.jobs, existing, caller);
@@ -181,6 +210,15 @@ impl AppDiff {
 
     fn push_row(&mut self, target: PlanTarget, name: &str, change: PlanChange) {
         self.plan.rows.push(PlanRow { target, name: name.to_owned(), change });
+    }
+}
+
+fn change_kind(apply: &ApplyParams, release: &ReleaseContext) -> ChangeKind {
+    match release.restores {
+        Some(number) => ChangeKind::Restore(number),
+        None if apply.on_save => ChangeKind::Save,
+        None if apply.skip_canary => ChangeKind::ApplyWithoutCanary,
+        None => ChangeKind::Apply,
     }
 }
 
@@ -224,15 +262,20 @@ fn diff_service(
         directories: DataDirectories::default(),
         bindings: values.bindings,
         values_digest: values.digest,
+        stable: None,
+        rollout: None,
+        scaling: None,
+        runs: TaskRuns::default(),
     };
     let Some(old) = old.map(|old| &*old.value) else {
         return Ok((PlanChange::Create, Some(job)));
     };
+    live_state::inherit(&mut job, old, record.and_then(|it| it.app.services.get(&spec.name)));
     if apply.on_save && old.state == JobState::Stop {
         job.directories = inherit_directories(&job, old);
         // The user may be running the stopped service in a debugger. Keep it stopped, and store the
         // new spec for its next start.
-        let is_same = old.spec == *spec;
+        let is_same = old.spec == job.spec;
         job.state = JobState::Stop;
         job.environment = if is_same { old.environment.clone() } else { job.environment };
         return Ok((PlanChange::Unchanged, Some(job).filter(|job| job != old)));
@@ -249,13 +292,19 @@ fn diff_service(
     if *old == job {
         return Ok((PlanChange::Unchanged, None));
     }
-    if *old == (Job { environment: old.environment.clone(), ..job.clone() }) {
+    if *old
+        == (Job {
+            environment: old.environment.clone(),
+            scaling: old.scaling.clone(),
+            ..job.clone()
+        })
+    {
         // The new environment only affects future instances.
         return Ok((PlanChange::Unchanged, Some(job)));
     }
     let is_outdated = is_outdated || !env_changes.is_empty();
     let mut other_changes: Vec<String> = file.into_iter().chain(env_changes).collect();
-    let mut fields = changed_fields(&old.spec, spec);
+    let mut fields = changed_fields(&old.spec, &job.spec);
     let rebound = changed_bindings(&old.bindings, &job.bindings);
     if old.values_digest != job.values_digest {
         other_changes.extend(rebound);
@@ -336,6 +385,7 @@ pub(super) fn reset_failed_instances(
         let ObservedInstance { instance, .. } = observed;
         let has_failed = instance.failures > 0 || instance.not_before_ms > 0;
         has_failed
+            && instance.run.is_none()
             && !instance.on_standby
             && !observed.is_ready()
             && !observed.is_done()

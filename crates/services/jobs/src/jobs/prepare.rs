@@ -8,10 +8,11 @@ use synod_placement::{Bindings, Instance, Job, JobState};
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, Revision, SYNOD, Txn};
 
 use super::diff::{AppDiff, reset_failed_instances};
+use super::rollout_start::{ChangeKind, JobChange};
 use super::{AppTxn, Jobs, daemons, unchanged_condition};
 use crate::keys::{self, CorruptValueError};
 use crate::version::version;
-use crate::{AppRecord, AppState, ApplyError, ApplyParams, ApplyPlan};
+use crate::{AppRecord, AppState, ApplyError, ApplyParams, ApplyPlan, ReleaseContext};
 
 /// The configurations and secrets of one job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub struct PreparedApply {
     /// Whether the manifest, a build or the desired instances change.
     pub changes_app: bool,
     /// The jobs that `txn` writes.
-    jobs: Vec<Job>,
+    pub jobs: Vec<Job>,
 }
 
 /// The apps that are not being taken down.
@@ -55,11 +56,18 @@ impl Jobs {
         &self,
         apply: &ApplyParams,
         values: &BTreeMap<String, JobValues>,
+        release: &ReleaseContext,
     ) -> Result<PreparedApply, ApplyError> {
         self.check_node_formats(&apply.app).await?;
         let snapshot = self.read_for_apply(apply).await?;
-        let AppDiff { plan, record, jobs, instances } =
-            AppDiff::new(apply, values, &snapshot, self.caller.as_deref(), self.node.as_deref())?;
+        let AppDiff { plan, record, jobs, instances } = AppDiff::new(
+            apply,
+            values,
+            &snapshot,
+            self.caller.as_deref(),
+            self.node.as_deref(),
+            release,
+        )?;
         daemons::check_requirements(&*self.store, &snapshot.state, &jobs).await?;
         self.check_mesh_support(&snapshot.state, &jobs).await?;
         let old = snapshot.state.record.as_ref().map(|old| &*old.value);
@@ -134,22 +142,27 @@ impl Jobs {
         &self,
         record: &AppRecord,
         values: &BTreeMap<String, JobValues>,
+        release: &ReleaseContext,
     ) -> Result<(Txn, Vec<String>), ApplyError> {
-        let state = self.read(&record.app.name).await?.state;
+        let snapshot = &self.read(&record.app.name).await?;
+        let state = &snapshot.state;
         let (mut change, mut services) = (AppTxn::default(), Vec::new());
         for (name, JobValues { bindings, digest }) in values {
             let old = state.jobs.get(name).filter(|old| old.value.bindings != *bindings);
             let Some(old) = old else { continue };
             let build = record.builds.get(name).map(String::as_str);
-            let job = Job {
+            let mut job = Job {
                 version: version(&old.value.spec, build, digest.as_deref())?,
                 bindings: bindings.clone(),
                 values_digest: digest.clone(),
                 ..(*old.value).clone()
             };
+            let kind = ChangeKind::Values;
+            JobChange { old: &old.value, snapshot, release, kind, changes_files: false }
+                .update_rollout(&mut job);
             // The new values may be the fix for instances that keep failing.
             if job.state == JobState::Run && job.version == old.value.version {
-                change.put_instances(&reset_failed_instances(&state, name))?;
+                change.put_instances(&reset_failed_instances(state, name))?;
             }
             let key = keys::job(&job.app, name);
             change.compares.push(unchanged_condition(key.clone(), old.revision));

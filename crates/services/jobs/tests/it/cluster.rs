@@ -133,6 +133,11 @@ pub(crate) fn service(name: &str) -> Service {
         },
         stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        update_parallel: None,
+        rollout: None,
+        autoscale: None,
+        schedule: None,
+        singleton: false,
         container: None,
         artifact: None,
         resources: Resources::default(),
@@ -200,6 +205,7 @@ pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Ap
         orphan_after_ms: None,
         force: false,
         on_save: false,
+        skip_canary: false,
     }
 }
 

@@ -44,7 +44,15 @@ fn shop() -> ApplyParams {
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
     let builds = serde_json::from_value(body["builds"].clone()).unwrap();
     let (sources, orphan_after_ms) = (BTreeMap::new(), None);
-    ApplyParams { app, builds, sources, orphan_after_ms, force: false, on_save: false }
+    ApplyParams {
+        app,
+        builds,
+        sources,
+        orphan_after_ms,
+        force: false,
+        on_save: false,
+        skip_canary: false,
+    }
 }
 
 fn check_value<T: StoredValue>(key: &str, value: &str) {
@@ -71,7 +79,7 @@ fn stored_values_round_trip() {
             Some(ObjectKey::Job { .. }) => check_value::<Job>(key, value),
             Some(ObjectKey::Node { .. }) => check_value::<Node>(key, value),
             Some(ObjectKey::Status { .. }) => check_value::<InstanceStatus>(key, value),
-            Some(ObjectKey::External { .. }) | None => continue,
+            Some(ObjectKey::External { .. } | ObjectKey::Rollout { .. }) | None => continue,
         }
         count += 1;
     }

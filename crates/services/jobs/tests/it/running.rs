@@ -316,6 +316,7 @@ async fn apply_does_not_retry_standby_instance() {
         not_before_ms: 0,
         created_ms: 0,
         reservation: None,
+        run: None,
         previous_exit: None,
     };
     for on_standby in [false, true] {

@@ -56,6 +56,7 @@ pub(super) fn request(manifest: &str) -> DeployRequest {
         orphan_after_ms: None,
         force: false,
         on_save: false,
+        skip_canary: false,
     })
 }
 

@@ -1,0 +1,182 @@
+//! The commands that scale a service, steer its rollout, or run a task.
+//!
+//! Each fails with [`AppChangeError::Refused`] if the service's settings or state do not allow it.
+
+use synod_placement::{Job, JobState, Rollout, RolloutPhase, ScalingDecision, TaskRuns};
+use synod_spec::Kind;
+
+use super::{Jobs, ensure_not_removing, find_job};
+use crate::AppChangeError;
+use crate::format::ROLLOUT_FORMAT;
+
+/// The manifest has the same limit.
+const INSTANCES_MAX: u32 = 1000;
+/// A job holds the arguments of all runs in its history.
+const ARGS_BYTES_MAX: usize = 4096;
+
+impl Jobs {
+    /// Sets the number of instances, and returns the previous one. The number stays until the
+    /// manifest's `instances` changes, or the autoscaler decides otherwise.
+    pub async fn scale(
+        &self,
+        app: &str,
+        service: &str,
+        to: u32,
+        now_ms: u64,
+    ) -> Result<u32, AppChangeError> {
+        self.edit_job(app, service, "scale", |job| {
+            if let Some(obstacle) = job.spec.scaling_obstacle() {
+                return Err(obstacle.to_owned());
+            }
+            if to == 0 {
+                return Err(format!("it needs one instance; `synod stop {service}` stops all"));
+            }
+            let (min, max) = job.spec.autoscale.map_or((1, INSTANCES_MAX), |it| (it.min, it.max));
+            if !(min..=max).contains(&to) {
+                return Err(format!("its `instances` must be from {min} to {max}"));
+            }
+            ensure_running(job)?;
+            let from = std::mem::replace(&mut job.spec.instances, to);
+            if from != to {
+                let reason = "requested with `synod scale`".to_owned();
+                job.scaling = Some(ScalingDecision { from, to, reason, at_ms: now_ms });
+            }
+            Ok(from)
+        })
+        .await
+    }
+
+    /// Ends the current step of a rollout regardless of its gate, or with `full` all steps.
+    pub async fn promote_rollout(
+        &self,
+        app: &str,
+        service: &str,
+        full: bool,
+    ) -> Result<Rollout, AppChangeError> {
+        self.edit_job(app, service, "promote", |job| {
+            let mut rollout = open_rollout(job)?;
+            match rollout.phase {
+                _ if full => rollout.promote(),
+                RolloutPhase::Observing | RolloutPhase::Paused => rollout.next_step(),
+                _ => return Err(format!("{}. `--full` promotes it anyway", rollout.describe())),
+            }
+            job.set_rollout(rollout.clone());
+            Ok(rollout)
+        })
+        .await
+    }
+
+    /// Fails a rollout, which is then reverted or halted. Does nothing if it has already failed.
+    pub async fn abort_rollout(&self, app: &str, service: &str) -> Result<Rollout, AppChangeError> {
+        self.edit_job(app, service, "abort the rollout of", |job| {
+            let mut rollout = open_rollout(job)?;
+            if rollout.phase.is_running() {
+                rollout.fail("it was aborted".to_owned());
+                job.set_rollout(rollout.clone());
+            }
+            Ok(rollout)
+        })
+        .await
+    }
+
+    /// Adds a one-off run to a task, and returns its number.
+    pub async fn start_run(
+        &self,
+        app: &str,
+        task: &str,
+        args: &[String],
+        now_ms: u64,
+    ) -> Result<u64, AppChangeError> {
+        let outdated = self.nodes_below_format(ROLLOUT_FORMAT).await?.join(", ");
+        self.edit_job(app, task, "run", |job| {
+            if job.spec.kind != Kind::Task {
+                return Err(format!("it is not a task; `synod exec {task}` runs a command in it"));
+            }
+            if !outdated.is_empty() {
+                return Err(format!("install a newer release on these nodes first: {outdated}"));
+            }
+            let size: usize = args.iter().map(|arg| arg.len() + 1).sum();
+            if size > ARGS_BYTES_MAX || args.iter().any(|arg| arg.contains('\0')) {
+                return Err(format!("the arguments may have {ARGS_BYTES_MAX} bytes, and no NUL"));
+            }
+            ensure_running(job)?;
+            if job.runs.active().count() >= TaskRuns::ACTIVE_MAX {
+                let max = TaskRuns::ACTIVE_MAX;
+                return Err(format!("it has {max} unfinished runs; wait for one, or cancel one"));
+            }
+            let run = job.runs.push(now_ms);
+            run.args = args.to_vec();
+            Ok(run.number)
+        })
+        .await
+    }
+
+    /// Stops a run. Does nothing if it has ended.
+    pub async fn cancel_run(
+        &self,
+        app: &str,
+        task: &str,
+        number: u64,
+    ) -> Result<(), AppChangeError> {
+        self.edit_job(app, task, "cancel a run of", |job| {
+            let run = job.runs.list.iter_mut().find(|run| run.number == number);
+            let run = run.ok_or_else(|| format!("it has no run {number}"))?;
+            if run.should_run() {
+                run.cancel_reason = Some("it was cancelled".to_owned());
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Changes one job. An error of `edit` is the reason to refuse `action`.
+    async fn edit_job<T>(
+        &self,
+        app: &str,
+        service: &str,
+        action: &'static str,
+        edit: impl Fn(&mut Job) -> Result<T, String>,
+    ) -> Result<T, AppChangeError> {
+        let refused = |reason| AppChangeError::Refused { action, service: service.into(), reason };
+        let mut result = None;
+        self.update(app, |record, jobs| {
+            ensure_not_removing(record)?;
+            result = Some(edit(&mut jobs[find_job(jobs, service)?]).map_err(refused)?);
+            Ok(())
+        })
+        .await?;
+        Ok(result.expect("a successful update has run the edit"))
+    }
+}
+
+/// Restarts both versions of a job in an open rollout.
+pub(super) fn restart_in_rollout(job: &mut Job) -> Result<(), AppChangeError> {
+    let canary = job.version_id();
+    let (Some(stable), Some(rollout)) = (&mut job.stable, &mut job.rollout) else { return Ok(()) };
+    if rollout.overwrote_files {
+        let reason = "its stable instances would run the files of the unfinished rollout; end \
+                      that with `synod up --no-canary`";
+        let service = job.spec.name.clone();
+        return Err(AppChangeError::Refused { action: "restart", service, reason: reason.into() });
+    }
+    rollout.superseded.push(canary);
+    // The versions may differ in nothing but the nonce.
+    (stable.restart_nonce, job.restart_nonce) = (job.restart_nonce + 1, job.restart_nonce + 2);
+    stable.manual_restart_nonce = stable.restart_nonce;
+    job.manual_restart_nonce = stable.restart_nonce;
+    Ok(())
+}
+
+fn open_rollout(job: &Job) -> Result<Rollout, String> {
+    job.open_rollout().cloned().ok_or_else(|| match &job.rollout {
+        Some(ended) => format!("no rollout is in progress; {}", ended.describe()),
+        None => "no rollout is in progress".to_owned(),
+    })
+}
+
+fn ensure_running(job: &Job) -> Result<(), String> {
+    match job.state {
+        JobState::Run => Ok(()),
+        _ => Err(format!("it is stopped; `synod restart {}` starts it", job.spec.name)),
+    }
+}
