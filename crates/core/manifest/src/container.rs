@@ -17,7 +17,7 @@ use crate::reader::{ManifestReader, labeled_list, one_or_many};
 use crate::reference::ServiceScope;
 use crate::section::{ManifestSection, open_map};
 
-pub(crate) use mount::check_exclusive_volumes;
+pub(crate) use mount::{check_exclusive_volumes, writes_volume};
 
 /// The keys that need an image or a sandbox.
 const CONTAINER_KEYS: [&str; 12] = [

@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use synod_spec::{
-    Breaker, Cors, Health, Kind, Probe, ProbeAction, ProbeRole, Restart, RestartWhen, Retry, Stop,
+    BasisPoints, Breaker, Cors, Health, Kind, Probe, ProbeAction, ProbeRole, Restart, RestartWhen,
+    Retry, Stop,
 };
 
 use crate::outline::OutlineService;
@@ -22,6 +23,21 @@ const DAY: Duration = seconds(24 * 3600);
 
 pub(crate) const INSTANCES: u32 = 1;
 pub(crate) const INSTANCES_RANGE: RangeInclusive<u32> = 1..=1000;
+
+pub(crate) const PERCENTAGE_MAX: BasisPoints = BasisPoints(100 * BasisPoints::ALL.0);
+pub(crate) const SCALING_WINDOW: Duration = seconds(300);
+pub(crate) const SCALING_WINDOW_RANGE: RangeInclusive<Duration> = seconds(1)..=DAY;
+
+pub(crate) const GATE_ERRORS_MAX: BasisPoints = BasisPoints(9_999);
+pub(crate) const GATE_REQUESTS: u32 = 500;
+pub(crate) const HOLD: Duration = seconds(60);
+pub(crate) const HOLD_RANGE: RangeInclusive<Duration> = Duration::ZERO..=DAY;
+pub(crate) const STEP_DEADLINE_AFTER_HOLD: Duration = seconds(600);
+pub(crate) const STEP_DEADLINE_RANGE: RangeInclusive<Duration> =
+    seconds(1)..=seconds(7 * 24 * 3600);
+pub(crate) const STEP_MAX: BasisPoints = BasisPoints(9_999);
+
+pub(crate) const RUN_HISTORY_RANGE: RangeInclusive<u32> = 1..=100;
 
 pub(crate) const MEMORY_MIN: u64 = 4 << 20;
 pub(crate) const PIDS_RANGE: RangeInclusive<u32> = 1..=4_194_304;

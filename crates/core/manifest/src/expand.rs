@@ -1,5 +1,6 @@
 //! Renders an app as a manifest with explicit defaults.
 
+mod automation;
 mod container;
 mod mesh;
 mod route;
@@ -203,8 +204,10 @@ fn write_service(out: &mut String, app: &App, service: &Service, base: &Path) ->
         _ => format!("signal = {}, ", quote_literal(&service.stop.signal)),
     };
     writeln!(out, "stop = {{ {signal}grace = \"{grace}\" }}")?;
-    let order = if service.stops_first() { "stop-first" } else { "start-first" };
-    writeln!(out, "update = {{ order = \"{order}\" }}")?;
+    writeln!(out, "update = {}", automation::format_update(service))?;
+    if let Some(schedule) = &service.schedule {
+        automation::write_task_schedule(out, schedule)?;
+    }
     KeyWriter(out).resilience(&service.resilience);
 
     if service.kind == Kind::Service {
@@ -232,7 +235,12 @@ fn write_service(out: &mut String, app: &App, service: &Service, base: &Path) ->
 
 fn write_placement(out: &mut String, service: &Service) -> std::fmt::Result {
     let place = &service.place;
-    if !place.per_node {
+    if service.singleton {
+        writeln!(out, "singleton = true")?;
+    }
+    if let Some(autoscale) = &service.autoscale {
+        writeln!(out, "instances = {}", automation::format_autoscale(autoscale))?;
+    } else if !place.per_node {
         writeln!(out, "instances = {}", service.instances)?;
     }
     if !place.require.is_empty() {

@@ -13,6 +13,7 @@ use crate::config::{CONFIG_SOURCES, ConfigScope};
 use crate::container::check_exclusive_volumes;
 use crate::data::check_data_dirs_disjoint;
 use crate::external::{read_external, remove_replaced_services};
+use crate::instances::check_autoscaling;
 use crate::mesh::{read_mesh, read_mode};
 use crate::name::read_app_name;
 use crate::need::check_cycles;
@@ -29,6 +30,7 @@ use crate::section::{ManifestSection, SectionKeys, open_map, remove_alternatives
 use crate::service::read_service;
 use crate::subscription::read_subscription;
 use crate::syntax::SyntaxError;
+use crate::task_schedule::check_scheduled_tasks;
 use crate::vars::read_vars;
 
 pub(crate) const APP_KEYS: SectionKeys = SectionKeys {
@@ -334,6 +336,7 @@ fn read_top_level_tables(
     check_published_ports(reader, &outline);
     check_exclusive_volumes(reader, service_entries, &services);
     check_data_dirs_disjoint(reader, service_entries, &services);
+    check_scheduled_tasks(reader, service_entries, &services, &edges);
 
     let routes: Vec<_> = route_entries
         .iter()
@@ -345,6 +348,7 @@ fn read_top_level_tables(
         .iter()
         .filter_map(|entry| read_subscription(reader, &outline, entry));
     let subscriptions = by_name(subscriptions, |subscription| &subscription.name);
+    check_autoscaling(reader, service_entries, &services, &subscriptions);
     let sagas = saga_entries.iter().filter_map(|entry| read_saga(reader, &outline, entry));
     let sagas = by_name(sagas, |saga| &saga.name);
     check_nested(reader, saga_entries, &sagas);

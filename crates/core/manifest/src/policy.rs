@@ -78,7 +78,7 @@ fn read_rate(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<RateLimit> 
     Some(RateLimit { limit, period, burst: burst.unwrap_or(limit), by })
 }
 
-fn parse_limit(text: &str) -> Result<(u32, Duration), String> {
+pub(crate) fn parse_limit(text: &str) -> Result<(u32, Duration), String> {
     let (count, period) = text.split_once('/').unwrap_or_default();
     let period = parse_duration(period).or_else(|| parse_duration(&format!("1{period}")));
     let (Ok(count), Some(period)) = (count.parse(), period) else {

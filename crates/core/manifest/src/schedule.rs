@@ -21,10 +21,12 @@ pub(crate) const SCHEDULE_KEYS: SectionKeys =
 pub(crate) fn read_schedule(reader: &ManifestReader<'_>, entry: &TomlEntry) -> Option<Schedule> {
     let name_is_valid = check_name(reader, entry, "schedule");
     let section = ManifestSection::open(reader, &entry.node, &SCHEDULE_KEYS)?;
-    let cron = section.require("cron", CRON_HELP).and_then(|node| read_cron(reader, node));
+    let cron = section
+        .require("cron", &cron_help("cron"))
+        .and_then(|node| read_cron(reader, node, "cron"));
     let event = section.require("event", EVENT_HELP).and_then(|node| read_event(reader, node));
     let zone = match section.get("zone") {
-        Some(node) => read_zone(reader, node),
+        Some(node) => read_zone(reader, node, "zone"),
         None => Some(defaults::ZONE.to_owned()),
     };
     let overlap = match section.get("overlap") {
@@ -38,13 +40,17 @@ pub(crate) fn read_schedule(reader: &ManifestReader<'_>, entry: &TomlEntry) -> O
 
 const OVERLAP: [(&str, Overlap); 2] = [("all", Overlap::All), ("skip", Overlap::Skip)];
 
-const CRON_HELP: &str = "minute, hour, day of the month, month and day of the week: cron = \"30 6 * * 1-5\" is 06:30 \
-     from Monday to Friday";
+fn cron_help(key: &str) -> String {
+    format!(
+        "minute, hour, day of the month, month and day of the week: {key} = \"30 6 * * 1-5\" is \
+         06:30 from Monday to Friday"
+    )
+}
 
 /// The start of 2026, which predates every schedule.
 const EARLIEST_TIME: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
-fn read_cron(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
+pub(crate) fn read_cron(reader: &ManifestReader<'_>, node: &TomlNode, key: &str) -> Option<String> {
     let text = reader.string(node)?;
     let reason = match Cron::from_str(&text) {
         Ok(cron) => {
@@ -60,7 +66,7 @@ fn read_cron(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
             format!("is not a valid cron expression: {}", error.to_string().trim_end_matches('.'))
         }
     };
-    reader.report_help(node, format!("{text:?} {reason}"), CRON_HELP);
+    reader.report_help(node, format!("{text:?} {reason}"), cron_help(key));
     None
 }
 
@@ -76,7 +82,7 @@ fn read_event(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
 }
 
 /// Reads a time zone name. Uses the bundled database, so that every machine gives the same result.
-fn read_zone(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
+pub(crate) fn read_zone(reader: &ManifestReader<'_>, node: &TomlNode, key: &str) -> Option<String> {
     let zone = reader.string(node)?;
     let database = TimeZoneDatabase::bundled();
     if database.get(&zone).is_ok() {
@@ -84,7 +90,7 @@ fn read_zone(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     }
     let names: Vec<String> = database.available().map(|name| name.to_string()).collect();
     let suggestion = did_you_mean(&zone, names.iter().map(String::as_str));
-    let help = "an IANA time zone name: zone = \"Europe/Berlin\"";
+    let help = format!("an IANA time zone name: {key} = \"Europe/Berlin\"");
     reader.report_help(node, format!("unknown time zone {zone:?}{suggestion}"), help);
     None
 }

@@ -197,16 +197,16 @@ fn check_key(reader: &ManifestReader<'_>, entry: &TomlEntry, keys: &SectionKeys)
     }
     let help = Some(match entry.node.path.as_str() {
         "task" | "tasks" => "a task is a service: [service.NAME] with kind = \"task\"".to_owned(),
-        path if path.starts_with("service.") && key == "schedule" => {
-            "[schedule.NAME] publishes an event at set times, and a [subscription.NAME] sends it to a service".to_owned()
+        _ if key == "mesh" => {
+            "mesh applies to the whole app; write it below the app's name".to_owned()
         }
-        _ if key == "mesh" => "mesh applies to the whole app; write it below the app's name".to_owned(),
         path if path.starts_with("service.") && key == "allow" => {
             "list a service's callers in the table [allow]: NAME = [\"CALLER\"]".to_owned()
         }
         "egress" => "egress is a key of [service.NAME]".to_owned(),
         path if path.starts_with("secret.") && key == "value" => {
-            "a manifest never holds a secret's value: use env, file, generate or `synod secret set`".to_owned()
+            "a manifest never holds a secret's value: use env, file, generate or `synod secret set`"
+                .to_owned()
         }
         _ => labeled_list("the keys here are", keys.supported),
     });

@@ -12,6 +12,7 @@ use crate::data::read_data;
 use crate::defaults;
 use crate::files::{read_files, read_reload};
 use crate::health::read_health;
+use crate::instances::{check_singleton, read_instances};
 use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::listing::read_listing;
 use crate::name::check_name;
@@ -23,6 +24,7 @@ use crate::reference::ServiceScope;
 use crate::resilience::{RESILIENCE_KEYS, read_resilience};
 use crate::resources::read_resources;
 use crate::section::{ManifestSection, SectionKeys};
+use crate::task_schedule::read_task_schedule;
 use crate::update::read_update;
 
 pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
@@ -45,6 +47,7 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "env_file",
         "files",
         "health",
+        "history",
         "hostname",
         "hosts",
         "image",
@@ -55,6 +58,7 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "merge_otel_env",
         "needs",
         "network",
+        "overlap",
         "place",
         "platform",
         "ports",
@@ -65,9 +69,12 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "restart",
         "retry",
         "run",
+        "schedule",
         "shm_size",
+        "singleton",
         "stdin",
         "stop",
+        "timezone",
         "ulimits",
         "update",
         "user",
@@ -75,16 +82,7 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
         "watch",
         "workdir",
     ],
-    planned: &[
-        "args",
-        "ignore",
-        "lost_after",
-        "overlap",
-        "schedule",
-        "singleton",
-        "timezone",
-        "url",
-    ],
+    planned: &["args", "ignore", "lost_after", "url"],
 };
 
 /// Variables that Synod sets for every instance.
@@ -119,9 +117,11 @@ pub(crate) fn read_service<'a>(
     let artifact = section.get("artifact").and_then(|node| reader.path(node, base));
     let resources = section.get("resources").and_then(|node| read_resources(reader, node));
     let place = read_placement(reader, &entry.node);
-    let instances = section
+    let (instances, autoscale) = section
         .get("instances")
-        .map_or(Some(defaults::INSTANCES), |node| read_instances(scope, node));
+        .map_or((Some(defaults::INSTANCES), None), |node| read_instances(reader, node));
+    let schedule = read_task_schedule(reader, &section, kind);
+    let singleton = section.flag("singleton");
     if let (Kind::Task, Some(node)) = (kind, section.get("ports")) {
         let help = "remove ports, or make it a service";
         reader.report_help(node, "a task takes no requests, so it has no ports", help);
@@ -141,6 +141,8 @@ pub(crate) fn read_service<'a>(
     let mut reserved = RESERVED_ENV.to_vec();
     reserved.extend(section.get("data").map(|_| "SYNOD_DATA"));
     reserved.extend(has_files.then_some("SYNOD_FILES"));
+    reserved.extend(singleton.then_some("SYNOD_FENCING_TOKEN"));
+    reserved.extend(schedule.is_some().then_some("SYNOD_RUN"));
     let env =
         section.get("env").map_or(Some(BTreeMap::new()), |node| read_env(scope, node, &reserved));
     let paths = |key, base| match section.get(key) {
@@ -195,9 +197,9 @@ pub(crate) fn read_service<'a>(
         update_order: None,
         update_parallel: None,
         rollout: None,
-        autoscale: None,
-        schedule: None,
-        singleton: false,
+        autoscale,
+        schedule,
+        singleton,
         container,
         artifact: artifact.map(|path| Artifact { path, digest: None }),
         resources: resources.unwrap_or_default(),
@@ -207,7 +209,10 @@ pub(crate) fn read_service<'a>(
         consul,
     };
     if let Some(node) = section.get("update") {
-        service.update_order = read_update(scope, node, &service)?;
+        read_update(reader, node, &mut service);
+    }
+    if let Some(node) = section.get("singleton").filter(|_| singleton) {
+        check_singleton(reader, node, &service);
     }
     Some(service)
 }
@@ -275,15 +280,6 @@ fn read_stdin(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Optio
     };
     reader.report_help(node, message, help);
     None
-}
-
-fn read_instances(scope: ServiceScope<'_>, node: &TomlNode) -> Option<u32> {
-    if let NodeValue::Table(_) = node.value {
-        let help = "write a number: instances = 2";
-        scope.reader.report_help(node, "a range of instances: not supported yet", help);
-        return None;
-    }
-    scope.reader.integer(node, defaults::INSTANCES_RANGE)
 }
 
 fn check_fixed_port_not_shared(scope: ServiceScope<'_>, instances: Option<u32>) {

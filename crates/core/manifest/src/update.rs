@@ -8,21 +8,37 @@ use synod_spec::{Kind, Service, UpdateOrder};
 use synod_text::did_you_mean;
 use synod_toml::TomlNode;
 
-use crate::reference::ServiceScope;
+use crate::defaults;
+use crate::reader::ManifestReader;
+use crate::rollout::read_rollout;
 use crate::section::{ManifestSection, SectionKeys};
 
-pub(crate) const UPDATE_KEYS: SectionKeys = SectionKeys { supported: &["order"], planned: &[] };
+pub(crate) const UPDATE_KEYS: SectionKeys = SectionKeys::new(&[
+    "blue_green",
+    "canary",
+    "deadline",
+    "gate",
+    "hold",
+    "order",
+    "parallel",
+    "promote",
+]);
 
-/// Reads the update order. Returns `Some(None)` if it is the default for `service`.
-pub(crate) fn read_update(
-    scope: ServiceScope<'_>,
+/// Reads `update` into `service`, whose other fields are already set.
+pub(crate) fn read_update(reader: &ManifestReader<'_>, node: &TomlNode, service: &mut Service) {
+    let Some(section) = ManifestSection::open(reader, node, &UPDATE_KEYS) else { return };
+    service.update_order = section.get("order").and_then(|node| read_order(reader, node, service));
+    service.update_parallel =
+        section.integer("parallel", defaults::INSTANCES_RANGE).filter(|count| *count > 1);
+    service.rollout = read_rollout(reader, &section, service);
+}
+
+/// Returns the update order, unless it is the default for `service`.
+fn read_order(
+    reader: &ManifestReader<'_>,
     node: &TomlNode,
     service: &Service,
-) -> Option<Option<UpdateOrder>> {
-    let reader = scope.reader;
-    let Some(node) = ManifestSection::open(reader, node, &UPDATE_KEYS)?.get("order") else {
-        return Some(None);
-    };
+) -> Option<UpdateOrder> {
     let text = reader.string(node)?;
     let order = match text.as_str() {
         "start-first" => UpdateOrder::StartFirst,
@@ -39,16 +55,19 @@ pub(crate) fn read_update(
         reader.report_help(node, format!("\"start-first\" cannot work: {reason}"), remedy);
         return None;
     }
-    Some(Some(order).filter(|order| *order != service.default_update_order()))
+    Some(order).filter(|order| *order != service.default_update_order())
 }
 
 const ORDER_HELP: &str = "\"start-first\" replaces an instance when the new one is ready, \
     \"stop-first\" before the new one starts";
 
 /// Returns the reason that two instances cannot overlap in one slot, and a hint.
-fn start_first_conflict(service: &Service) -> Option<(String, &'static str)> {
+pub(crate) fn start_first_conflict(service: &Service) -> Option<(String, &'static str)> {
     if service.kind == Kind::Task {
         return Some(("a task never runs twice at once".to_owned(), "remove update"));
+    }
+    if service.singleton {
+        return Some(("a singleton never runs twice at once".to_owned(), "write \"stop-first\""));
     }
     if service.data.is_some() {
         let reason = "the old instance owns the data directory until it exits";

@@ -16,6 +16,9 @@ impl ServiceExporter<'_> {
         let Some((container, image)) = service.container.as_deref().zip(service.image()) else {
             return self.omit("image", "is missing, so the service is left out");
         };
+        if service.schedule.is_some() {
+            return self.omit("schedule", "Docker would run the task at once, so it is left out");
+        }
         self.export_image(image);
         self.export_container(container);
         self.export_environment(!container.without_discovery_env);
@@ -32,8 +35,11 @@ impl ServiceExporter<'_> {
             ("build", service.build.is_some()),
             ("health.live", service.health.live.is_some()),
             ("health.start", service.health.start.is_some()),
+            ("instances.max", service.autoscale.is_some()),
             ("reload", matches!(service.reload, Reload::Http { .. } | Reload::Signal(_))),
             ("restart.ok_exit", service.kind == Kind::Task && service.restart.ok_exit != [0]),
+            ("singleton", service.singleton),
+            ("update.{canary,blue_green}", service.rollout.is_some()),
             ("{retry,deadline,breaker,balance}", service.resilience != Resilience::default()),
         ]);
     }
@@ -183,6 +189,7 @@ impl ServiceExporter<'_> {
         self.omit_used([
             ("place", !service.place.require.is_empty() || service.place.spread.is_some()),
             ("update", service.update_order.is_some() && !service.stops_first()),
+            ("update.parallel", service.update_parallel.is_some()),
         ]);
     }
 
@@ -198,6 +205,7 @@ impl ServiceExporter<'_> {
         self.set("deploy.restart_policy.max_attempts", retries);
         self.set("deploy.mode", service.place.per_node.then_some("global"));
         self.set("deploy.update_config.order", (!service.stops_first()).then_some("start-first"));
+        self.set("deploy.update_config.parallelism", service.update_parallel);
         for condition in &service.place.require {
             let Some((label, value)) = condition.split_once('=') else {
                 self.omit("place.require", &format!("Swarm needs a value for {condition}"));

@@ -125,7 +125,7 @@ pub(crate) fn check_exclusive_volumes(
             let is_second_writer = |other: &&Service| {
                 other.name != service.name
                     && [other.kind, service.kind] == [Kind::Service; 2]
-                    && writes(other, volume)
+                    && writes_volume(other, volume)
             };
             let message = match services.values().find(is_second_writer) {
                 Some(other) => format!("service {:?} also writes to volume {volume:?}", other.name),
@@ -143,7 +143,7 @@ pub(crate) fn check_exclusive_volumes(
     }
 }
 
-fn writes(service: &Service, volume: &str) -> bool {
+pub(crate) fn writes_volume(service: &Service, volume: &str) -> bool {
     let mut mounts = service.mounts().iter().filter(|mount| !mount.read_only);
     mounts.any(|mount| matches!(&mount.source, MountSource::Volume { name, .. } if name == volume))
 }

@@ -1,6 +1,7 @@
 //! Tests of the manifest crate's public API.
 
 mod aliases;
+mod automation;
 mod config;
 mod containers;
 mod expanding;

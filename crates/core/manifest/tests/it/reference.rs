@@ -6,12 +6,13 @@ const REFERENCE: &str = include_str!("../../../../../docs/reference/manifest.md"
 const COMPOSE: &str = include_str!("../../../../../docs/start/compose.md");
 
 /// Each table, with the lines that it needs to be valid.
-const MINIMAL_TABLES: [(&str, &str); 20] = [
+const MINIMAL_TABLES: [(&str, &str); 21] = [
     ("", "app = \"a\"\n[service.s]\nrun = \"x\"\n"),
     ("service.s", ""),
     ("service.s.build", "command = \"x\"\n"),
     ("service.s.health", ""),
     ("service.s.health.live", "check = \"tcp\"\n"),
+    ("service.s.instances", "max = 2\ncpu = \"60%\"\n"),
     ("service.s.place", ""),
     ("service.s.ports.q", ""),
     ("service.s.resources", ""),
@@ -89,5 +90,5 @@ fn planned_keys_are_rejected() {
             keys += 1;
         }
     }
-    assert_eq!(keys, 15);
+    assert_eq!(keys, 11);
 }
