@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::host_map::HostMap;
 use crate::{
     ClusterIndex, EndpointAddress, ErrorCause, HostPattern, HttpRoute, ProtectedPaths, RouteIndex,
-    RouteTable, UpstreamEndpoint,
+    RouteTable, UpstreamEndpoint, VersionSplit,
 };
 
 /// The name of the listener that serves all routes and services on loopback.
@@ -275,6 +275,8 @@ pub struct UpstreamCluster {
     /// Whether an unready instance is being replaced, so that requests may wait for its successor
     /// instead of failing.
     pub is_being_replaced: bool,
+    /// Set during a rollout.
+    pub split: Option<VersionSplit>,
 }
 
 impl UpstreamCluster {
@@ -316,6 +318,7 @@ mod tests {
             draining: vec![],
             unready_reasons: vec!["stock-3 restarts in 4s".into()],
             is_being_replaced: false,
+            split: None,
         };
         let picks: Vec<_> =
             (usize::MAX - 2..=usize::MAX).map(|n| cluster.pick(n).unwrap()).collect();

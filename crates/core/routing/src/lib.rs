@@ -41,6 +41,7 @@ mod timeout;
 mod trace_context;
 mod trusted_proxies;
 mod tunnel_target;
+mod version_split;
 mod window_check;
 
 pub use address_filter::AddressFilter;
@@ -79,4 +80,5 @@ pub use timeout::RouteTimeout;
 pub use trace_context::TraceContext;
 pub use trusted_proxies::{TrustedProxies, TrustedProxiesError};
 pub use tunnel_target::TunnelTarget;
+pub use version_split::{EndpointVersion, VersionChoice, VersionSplit};
 pub use window_check::WindowCheck;

@@ -114,6 +114,9 @@ impl RecordingGuard<'_> {
         if let Err(ErrorCause::Rejected(rejection)) = result {
             self.counters().record_rejection(rejection.kind);
         }
+        if let Err(cause) = result {
+            self.state.fail_attempt(cause.status(), cause);
+        }
         let has_span = match result {
             Ok(response) => self.record(response.status().as_u16(), None),
             Err(cause) => self.record(cause.status(), Some((cause.code(), cause))),
@@ -161,7 +164,9 @@ impl Drop for RecordingGuard<'_> {
             started_at,
             disconnected_at: half_closed.unwrap_or_else(Instant::now),
         };
-        self.record(abandoned.status(), Some((AbandonedRequest::CODE, &abandoned)));
+        let status = abandoned.status();
+        self.record(status, Some((AbandonedRequest::CODE, &abandoned)));
+        self.state.fail_attempt(status, &"the client gave up waiting for the response");
     }
 }
 
@@ -209,7 +214,8 @@ async fn handle(
     let timeout = route.timeout.filter(|_| !is_stream);
     let accepts_trailers = parts.headers.contains_key(header::TE);
     let mut revocation = state.mesh.as_ref().map(|pass| pass.revocation());
-    let mut outbound = OutboundRequest::new(parts, host, state, downstream, upgrade.is_some());
+    let mut outbound =
+        OutboundRequest::new(parts, host, state, info, downstream, upgrade.is_some());
     let call_deadline = outbound.start_call(route, info.started_at, timeout);
     let timeout = call_deadline.map(RouteTimeout::Total).or(timeout);
     let deadline =
@@ -230,6 +236,9 @@ async fn handle(
             }
         }
     };
+    if matches!(result, Ok(None)) {
+        outbound.state.counted_attempt = None;
+    }
     // The service may have acted on a revoked request, so this is not a denial.
     let revoked = || Err(route.invalid_response(REVOKED_MESSAGE.into()));
     let result = result.map(|result| result.unwrap_or_else(revoked)).unwrap_or_else(|after| {
@@ -274,6 +283,7 @@ async fn handle(
     let is_chunked = !parts.headers.contains_key(header::CONTENT_LENGTH) && is_unsized(&body);
     let mut body = UpstreamBody::new(body, lease, progress, deadline, drain_timer);
     body.revocation = revocation;
+    body.counted_attempt = state.counted_attempt.take();
     if let Some(link) = state.http11_link.as_ref().filter(|_| accepts_trailers && is_chunked) {
         body.set_trailer_slot(link.trailers.clone());
     }

@@ -46,7 +46,8 @@ pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
 use crate::{
     GatewayCredentials, INTERNAL_LISTENER, ListenerStats, NodeTunnels, Proxy, ProxyBindError,
-    ProxyOptions, RequestSpan, RouteStats, TUNNEL_LISTENER, TunnelStats, UPLINK_LISTENER,
+    ProxyOptions, RequestSpan, RolloutReport, RouteStats, TUNNEL_LISTENER, TunnelStats,
+    UPLINK_LISTENER,
 };
 
 const SYNC_TASK: TaskKind = TaskKind::long_running("gateway");
@@ -273,6 +274,12 @@ impl Gateway {
     #[must_use]
     pub fn take_traffic(&self) -> (Vec<RouteStats>, Vec<RequestSpan>) {
         (self.proxy.take_route_stats(), self.proxy.take_spans())
+    }
+
+    /// Returns and resets the counts for the gates of rollouts.
+    #[must_use]
+    pub fn take_rollout_report(&self) -> RolloutReport {
+        self.proxy.take_rollout_report()
     }
 
     /// Returns and resets the counts of calls in the mesh.

@@ -65,6 +65,7 @@ mod response_body;
 mod response_policies;
 mod reusable_timer;
 mod rewind;
+mod rollout;
 mod route_match;
 mod route_runtime;
 mod sanitize;
@@ -98,6 +99,7 @@ pub use plane::{
 };
 pub use proxy::{Proxy, ProxyBindError};
 pub use public_listener::{ListenerScheme, PublicListener, PublicListeners};
+pub use rollout::{RolloutReport, RolloutSamples};
 pub use spans::RequestSpan;
 pub use synod_routing::INTERNAL_LISTENER;
 pub use synod_routing::{TrustedProxies, TrustedProxiesError};

@@ -8,7 +8,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Method, Request, Response, Uri, Version};
 use http_body::Body;
 use hyper::body::Incoming;
-use synod_routing::{BadRequestError, ErrorCause, RouteRequest, UpstreamProtocol};
+use synod_routing::{BadRequestError, ErrorCause, RouteRequest, UpstreamProtocol, VersionChoice};
 use tokio::time::Instant;
 
 use crate::ListenerCounters;
@@ -20,9 +20,11 @@ use crate::pool::{CheckoutError, ConnectionLease, PermitShare, ReusePolicy};
 use crate::proxy_state::ProxyState;
 use crate::request_body::{BodyReplay, RequestBody};
 use crate::request_state::RequestState;
-use crate::resilience::ResilientCall;
+use crate::resilience::{ResilientCall, effective_status};
+use crate::rollout::CountedAttempt;
 use crate::route_match::RouteMatch;
 use crate::sanitize::parse_host;
+use crate::spans::RequestInfo;
 
 /// A response, and the connection that carries its body.
 pub(crate) type UpstreamResponse = (Response<Incoming>, ConnectionLease);
@@ -34,6 +36,8 @@ pub(crate) struct OutboundRequest<'a> {
     headers: HeaderMap,
     host: HeaderValue,
     pub(crate) state: &'a mut RequestState,
+    info: &'a RequestInfo,
+    choice: VersionChoice,
     is_upgrade: bool,
     /// Whether a retry is safe even if an endpoint has received the request.
     is_retryable: bool,
@@ -54,6 +58,7 @@ impl<'a> OutboundRequest<'a> {
         parts: &mut Parts,
         host: HeaderValue,
         state: &'a mut RequestState,
+        info: &'a RequestInfo,
         downstream: &Downstream,
         is_upgrade: bool,
     ) -> Self {
@@ -72,7 +77,7 @@ impl<'a> OutboundRequest<'a> {
             is_retryable,
             reuse,
             share,
-            ..Self::for_subrequest(parts.method.clone(), uri, headers, host, state)
+            ..Self::for_subrequest(parts.method.clone(), uri, headers, host, state, info)
         }
     }
 
@@ -83,6 +88,7 @@ impl<'a> OutboundRequest<'a> {
         headers: HeaderMap,
         host: HeaderValue,
         state: &'a mut RequestState,
+        info: &'a RequestInfo,
     ) -> Self {
         Self {
             method,
@@ -90,6 +96,8 @@ impl<'a> OutboundRequest<'a> {
             headers,
             host,
             state,
+            info,
+            choice: VersionChoice::STABLE,
             is_upgrade: false,
             is_retryable: true,
             replay: None,
@@ -161,6 +169,34 @@ impl<'a> OutboundRequest<'a> {
     fn count_retry(&mut self, route: &RouteMatch) {
         route.counters.record_retry();
         self.state.attempts.retries += 1;
+        self.state.counted_attempt = None;
+    }
+
+    fn start_attempt(
+        &mut self,
+        route: &RouteMatch,
+        endpoint: &PickedEndpoint<'_>,
+        proxy: &ProxyState,
+    ) {
+        self.state.attempts.endpoint = Some(endpoint.index);
+        let attempt = CountedAttempt::new(endpoint).filter(|_| !self.choice.is_forced);
+        self.state.counted_attempt =
+            attempt.map(|it| Box::new(it.with_span(self.info, route, endpoint, proxy.random())));
+    }
+
+    fn checkout_failed(
+        &mut self,
+        endpoint: &PickedEndpoint<'_>,
+        error: &CheckoutError,
+    ) -> AttemptError {
+        let (failure, is_counted) = match error {
+            CheckoutError::Overloaded => (endpoint.overloaded(), true),
+            _ => (endpoint.connect_failed(error.to_string()), endpoint.pool.is_at_fault(error)),
+        };
+        if let Some(attempt) = self.state.counted_attempt.take().filter(|_| is_counted) {
+            attempt.fail(failure.cause.status(), &failure.cause);
+        }
+        failure
     }
 
     /// Tries endpoints in turn, skipping those that fail to connect.
@@ -174,6 +210,7 @@ impl<'a> OutboundRequest<'a> {
         listener: Option<&ListenerCounters>,
         waiter: &mut HoldWaiter<'_>,
     ) -> Result<UpstreamResponse, AttemptError> {
+        self.choice = route.choose_version(&self.headers);
         if let Some(state) = &route.resilience
             && let Some(mut call) = self.call.take()
         {
@@ -182,10 +219,10 @@ impl<'a> OutboundRequest<'a> {
             self.call = Some(call);
             return result;
         }
-        let (mut endpoints_left, mut tried) = (route.endpoints_max(), Vec::new());
+        let (mut endpoints_left, mut tried) = (route.endpoints_max(self.choice), Vec::new());
         loop {
-            let endpoint = route.pick(&tried)?;
-            self.state.attempts.endpoint = Some(endpoint.index);
+            let endpoint = route.pick(self.choice, &tried)?;
+            self.start_attempt(route, &endpoint, proxy);
             waiter.wait_for_turn().await;
             let attempt_error =
                 match endpoint.pool.lease(self.reuse, self.share, self.state.certificate()).await {
@@ -213,8 +250,7 @@ impl<'a> OutboundRequest<'a> {
                             }
                         }
                     }
-                    Err(CheckoutError::Overloaded) => endpoint.overloaded(),
-                    Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
+                    Err(error) => self.checkout_failed(&endpoint, &error),
                 };
             tracing::debug!(cause = %attempt_error.cause, "skipping endpoint");
             tried.push(endpoint.index);
@@ -237,8 +273,18 @@ impl<'a> OutboundRequest<'a> {
         let may_be_unprocessed = endpoint.pool.protocol() == UpstreamProtocol::Http2;
         let keep_copy = is_retryable || may_be_unprocessed || self.has_retry_policy;
         let request = self.build_request(endpoint, keep_copy)?;
+        self.state.counted_attempt.iter_mut().for_each(|it| it.start_timer(Instant::now()));
         let mut error = match lease.send(request).await {
             Ok(response) => {
+                if let Some(attempt) = &mut self.state.counted_attempt {
+                    // A slow upload is not the instance's latency.
+                    self.state
+                        .progress
+                        .last_sent_at()
+                        .into_iter()
+                        .for_each(|at| attempt.start_timer(at));
+                    attempt.respond(effective_status(&response));
+                }
                 if response.status().is_server_error() {
                     // Triggers the instance's health checks, which run only rarely while they pass.
                     endpoint.report_failure();
@@ -254,16 +300,22 @@ impl<'a> OutboundRequest<'a> {
             Some(request) => self.restore(request),
             None if is_unprocessed(error.error()) && self.rewind() => {}
             None if is_retryable && is_connection_closed(error.error()) => {
+                self.state.fail_attempt(cause.status(), &cause);
                 self.interrupted = Some(Box::new(cause.clone()));
             }
             None => {
                 if is_connection_closed(error.error()) {
                     endpoint.report_failure();
                 }
+                self.state.fail_attempt(cause.status(), &cause);
                 return Err(cause.into());
             }
         }
         lease.retire();
+        // Only a new connection must accept a request.
+        if let Some(attempt) = self.state.counted_attempt.take().filter(|_| !may_retry) {
+            attempt.fail(cause.status(), &cause);
+        }
         if !may_retry {
             endpoint.report_failure();
         }

@@ -13,6 +13,7 @@
 //! in-flight requests to finish.
 
 use std::collections::HashMap;
+use std::io::ErrorKind::{ConnectionRefused, HostUnreachable, TimedOut};
 use std::net::{self, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -228,6 +229,19 @@ impl EndpointPool {
     /// Returns whether the endpoint may not be listening yet.
     pub(crate) fn is_new(&self) -> bool {
         self.created_at.elapsed() < self.options.listen_timeout
+    }
+
+    /// Returns whether `error` shows that the endpoint is unhealthy.
+    pub(crate) fn is_at_fault(&self, error: &CheckoutError) -> bool {
+        match error {
+            _ if self.is_new() => false,
+            // Other errors mean that the proxy itself has run out of descriptors or ports.
+            CheckoutError::Connect(error) => {
+                matches!(error.kind(), ConnectionRefused | HostUnreachable | TimedOut)
+            }
+            CheckoutError::Handshake(_) => true,
+            CheckoutError::Overloaded | CheckoutError::Withdrawn => false,
+        }
     }
 
     /// Returns the retry window after a failed connection. A new endpoint may not be listening yet,

@@ -30,7 +30,7 @@ use crate::tls::TlsTerminator;
 use crate::traffic::TrafficCounters;
 use crate::{
     GatewayCredentials, ListenerStats, NodeTunnels, ProxyOptions, PublicListener, RequestSpan,
-    RouteStats, TUNNEL_LISTENER, UPLINK_LISTENER, Withdrawal,
+    RolloutReport, RouteStats, TUNNEL_LISTENER, UPLINK_LISTENER, Withdrawal,
 };
 
 const ACCEPT_TASK: TaskKind = TaskKind::long_running("proxy-accept").graceful();
@@ -361,6 +361,12 @@ impl Proxy {
     #[must_use]
     pub fn take_route_stats(&self) -> Vec<RouteStats> {
         self.state.traffic.take()
+    }
+
+    /// Returns and resets the counts for the gates of rollouts.
+    #[must_use]
+    pub fn take_rollout_report(&self) -> RolloutReport {
+        self.state.traffic.rollouts.take()
     }
 
     /// Takes the buffered request spans. A full buffer keeps only the newest.

@@ -1,5 +1,6 @@
 //! Per-request state that is needed to build the response, on success or failure.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -16,9 +17,10 @@ use crate::link::ReaderLink;
 use crate::mesh::MeshPass;
 use crate::request_body::{RequestBody, UploadProgress};
 use crate::response_policies::ResponsePolicies;
+use crate::rollout::CountedAttempt;
 use crate::route_match::RouteMatch;
 use crate::spans::AttemptSummary;
-use crate::traffic::RouteCounters;
+use crate::traffic::{RouteCounters, is_failure};
 
 #[derive(Default)]
 pub(crate) struct RequestState {
@@ -28,6 +30,8 @@ pub(crate) struct RequestState {
     pub(crate) body: Option<RequestBody>,
     pub(crate) progress: UploadProgress,
     pub(crate) attempts: AttemptSummary,
+    /// The current attempt, if it counts for a rollout's gate.
+    pub(crate) counted_attempt: Option<Box<CountedAttempt>>,
     /// Counts the request if it has a route but reaches no target.
     pub(crate) counters: Option<Arc<RouteCounters>>,
     pub(crate) policies: Option<Box<ResponsePolicies>>,
@@ -68,6 +72,7 @@ impl RequestState {
             number: downstream.link.as_ref().map_or(0, |link| link.next_request()),
             body: Some(body),
             attempts: AttemptSummary::default(),
+            counted_attempt: None,
             counters: None,
             policies: None,
             mesh: None,
@@ -92,6 +97,16 @@ impl RequestState {
         let Some(pass) = &self.mesh else { return };
         let endpoint = self.attempts.endpoint.and_then(|it| route?.upstream().endpoints.get(it));
         pass.record(endpoint.is_some_and(|it| matches!(it.address, EndpointAddress::Tunnel(_))));
+    }
+
+    /// Ends the current attempt. It counts against its version unless the client may be at fault.
+    pub(crate) fn fail_attempt(&mut self, status: u16, reason: &dyn Display) {
+        if let Some(attempt) = self.counted_attempt.take()
+            && is_failure(status)
+            && self.progress.is_complete()
+        {
+            attempt.fail(status, reason);
+        }
     }
 
     /// Records the host of the validated request.

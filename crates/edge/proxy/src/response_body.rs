@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::HeaderValue;
+use http::{HeaderValue, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
@@ -20,6 +20,7 @@ use crate::mesh::{REVOKED_MESSAGE, Revocation};
 use crate::policy_chain::ConcurrencyPermit;
 use crate::pool::ConnectionLease;
 use crate::request_body::UploadProgress;
+use crate::rollout::CountedAttempt;
 use crate::trailer_writer::{TrailerSlot, filter_frame};
 use crate::truncation::TruncationReporter;
 
@@ -76,6 +77,7 @@ pub(crate) struct UpstreamBody {
     trailers: Option<TrailerSlot>,
     /// Set for a call in the mesh.
     pub(crate) revocation: Option<Revocation>,
+    pub(crate) counted_attempt: Option<Box<CountedAttempt>>,
 }
 
 /// Counts a request as in flight until it is dropped.
@@ -109,6 +111,7 @@ impl UpstreamBody {
             has_grpc_trailers: false,
             trailers: None,
             revocation: None,
+            counted_attempt: None,
         };
         if this.inner.is_end_stream() {
             this.release_connection();
@@ -142,6 +145,11 @@ impl UpstreamBody {
             if let Some(reporter) = reporter.take() {
                 reporter.report(reason);
             }
+            if let Some(attempt) = self.counted_attempt.take()
+                && self.progress.is_complete()
+            {
+                attempt.fail(StatusCode::BAD_GATEWAY.as_u16(), reason);
+            }
         };
         if self.revocation.take_if(|it| it.as_mut().poll(cx).is_ready()).is_some() {
             self.lease = None;
@@ -157,6 +165,11 @@ impl UpstreamBody {
             Poll::Ready(Some(Ok(frame))) => {
                 if let Some(deadline) = &mut self.deadline {
                     deadline.record_progress();
+                }
+                if let Some(trailers) = frame.trailers_ref()
+                    && let Some(attempt) = self.counted_attempt.take()
+                {
+                    attempt.check_trailers(trailers);
                 }
                 if frame.is_trailers() || self.inner.is_end_stream() {
                     self.release_connection();

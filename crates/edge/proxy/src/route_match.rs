@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use http::{HeaderMap, HeaderName};
 use synod_registry::AddressKey;
 use synod_routing::{
     ClusterIndex, ErrorCause, HttpRoute, ListenerConfig, RejectionKind, RouteIndex, RouteRequest,
-    RouteTimeout, UpstreamCluster,
+    RouteTimeout, UpstreamCluster, VersionChoice,
 };
 use synod_spec::{Listener, Route};
 
@@ -19,6 +20,9 @@ use crate::traffic::RouteCounters;
 
 /// Maximum number of endpoints to try for a request that none has received.
 const ENDPOINTS_MAX: usize = 3;
+
+/// Forces a version of a rollout. Public listeners remove it, like every `Synod-*` header.
+const ROLLOUT: HeaderName = HeaderName::from_static("synod-rollout");
 
 /// The result of routing a request with the configuration that was current at the time.
 pub(crate) struct RouteMatch {
@@ -115,9 +119,21 @@ impl RouteMatch {
         })
     }
 
+    pub(crate) fn choose_version(&self, headers: &HeaderMap) -> VersionChoice {
+        let header = self.upstream().split.as_ref().and_then(|_| headers.get(ROLLOUT));
+        let forced = header.and_then(|value| VersionChoice::from_header(value.as_bytes()));
+        forced.unwrap_or_else(|| {
+            self.snapshot.choose_version(self.cluster, self.sticky_key.as_deref())
+        })
+    }
+
     /// Picks the next endpoint, round-robin.
-    pub(crate) fn pick(&self, tried: &[usize]) -> Result<PickedEndpoint<'_>, AttemptError> {
-        self.snapshot.pick(self.cluster, tried)
+    pub(crate) fn pick(
+        &self,
+        choice: VersionChoice,
+        tried: &[usize],
+    ) -> Result<PickedEndpoint<'_>, AttemptError> {
+        self.snapshot.pick(self.cluster, choice, tried)
     }
 
     pub(crate) fn upstream(&self) -> &UpstreamCluster {
@@ -140,7 +156,11 @@ impl RouteMatch {
     }
 
     /// Returns the number of endpoints that may be tried.
-    pub(crate) fn endpoints_max(&self) -> usize {
-        self.snapshot.config.cluster(self.cluster).endpoints.len().min(ENDPOINTS_MAX)
+    pub(crate) fn endpoints_max(&self, choice: VersionChoice) -> usize {
+        match self.upstream().split {
+            // The other version comes after all endpoints of the chosen one.
+            Some(_) => self.snapshot.candidate_count(self.cluster, choice),
+            None => self.upstream().endpoints.len().min(ENDPOINTS_MAX),
+        }
     }
 }

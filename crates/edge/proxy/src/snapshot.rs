@@ -2,11 +2,11 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use synod_routing::{
     ClusterIndex, HttpRoute, ListenerConfig, RouteError, RouteRequest, RoutingConfig,
-    UpstreamCluster,
+    UpstreamCluster, VersionChoice,
 };
 use tokio::time::Instant;
 
@@ -51,6 +51,8 @@ impl ConfigSnapshot {
                 pools: unchanged.unwrap_or_else(|| pools.collect()),
                 preferred: ClusterBalancer::count_preferred(cluster),
                 cursor: AtomicUsize::new(initial_cursor),
+                sequence: AtomicU64::new(initial_cursor as u64),
+                step: traffic.rollouts.counter(cluster),
                 empty_since,
                 retry: match empty_since {
                     Some(since) if cluster.is_being_replaced => {
@@ -113,22 +115,46 @@ impl ConfigSnapshot {
         self.balancers.iter().flat_map(|balancer| &balancer.pools)
     }
 
+    /// Chooses the version for a request or connection by the weight of the cluster's rollout.
+    pub(crate) fn choose_version(
+        &self,
+        id: ClusterIndex,
+        sticky_key: Option<&[u8]>,
+    ) -> VersionChoice {
+        match (&self.config.cluster(id).split, sticky_key) {
+            (None, _) => VersionChoice::STABLE,
+            (Some(split), Some(key)) => split.choose_sticky(key),
+            (Some(split), None) => {
+                split.choose(self.balancers[id.0].sequence.fetch_add(1, Ordering::Relaxed))
+            }
+        }
+    }
+
     /// Picks the cluster's next endpoint, round-robin.
     pub(crate) fn pick(
         &self,
         id: ClusterIndex,
+        choice: VersionChoice,
         tried: &[usize],
     ) -> Result<PickedEndpoint<'_>, AttemptError> {
         let cluster = self.config.cluster(id);
         let balancer = &self.balancers[id.0];
-        let picked = balancer.pick(cluster, tried);
+        let picked = balancer.pick(cluster, choice, tried);
         let index = picked.map_err(|cause| AttemptError { cause, retry: balancer.retry })?;
         Ok(self.endpoint(id, index))
     }
 
-    pub(crate) fn ranks(&self, id: ClusterIndex) -> Vec<EndpointRank> {
-        let (cluster, balancer) = (self.config.cluster(id), &self.balancers[id.0]);
-        (0..balancer.pools.len()).map(|index| balancer.rank(cluster, index)).collect()
+    pub(crate) fn ranks(
+        &self,
+        id: ClusterIndex,
+        choice: VersionChoice,
+    ) -> Vec<Option<EndpointRank>> {
+        self.balancers[id.0].ranks(self.config.cluster(id), choice)
+    }
+
+    /// Returns the number of endpoints that a rollout does not exclude.
+    pub(crate) fn candidate_count(&self, id: ClusterIndex, choice: VersionChoice) -> usize {
+        self.ranks(id, choice).iter().flatten().count()
     }
 
     /// Returns an instance's endpoint for each port of its service.
@@ -144,7 +170,8 @@ impl ConfigSnapshot {
     pub(crate) fn endpoint(&self, id: ClusterIndex, index: usize) -> PickedEndpoint<'_> {
         let cluster = self.config.cluster(id);
         let instance = &cluster.endpoints[index].instance;
-        PickedEndpoint { cluster, instance, index, pool: &self.balancers[id.0].pools[index] }
+        let ClusterBalancer { pools, step, .. } = &self.balancers[id.0];
+        PickedEndpoint { cluster, instance, index, pool: &pools[index], step: step.as_ref() }
     }
 
     pub(crate) fn resolve(

@@ -102,6 +102,7 @@ pub(crate) struct SpanRecorder {
 }
 
 /// The tracing state of one request.
+#[derive(Clone)]
 pub(crate) struct RequestTrace {
     /// The context with the gateway's own span ID.
     context: TraceContext,
@@ -111,6 +112,7 @@ pub(crate) struct RequestTrace {
 }
 
 /// The span data that is known when a request arrives.
+#[derive(Clone)]
 pub(crate) struct RequestInfo {
     pub(crate) started_at: Instant,
     pub(crate) method: Method,
@@ -256,7 +258,7 @@ impl RequestTrace {
 }
 
 impl RequestInfo {
-    fn span(&self, outcome: &SpanOutcome<'_>) -> RequestSpan {
+    pub(crate) fn span(&self, outcome: &SpanOutcome<'_>) -> RequestSpan {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let now = unix_time();
         let path = self.uri.path();

@@ -61,6 +61,9 @@ impl Subrequest<'_> {
         let mut record =
             SubrequestRecord { proxy, info, route, state: RequestState::default(), result: None };
         let result = self.exchange(&mut record, remaining).await;
+        if let Err(cause) = &result {
+            record.state.fail_attempt(cause.status(), cause);
+        }
         record.result = Some(result.as_ref().map(|it| it.status().as_u16()).map_err(Clone::clone));
         result
     }
@@ -85,6 +88,7 @@ impl Subrequest<'_> {
             headers,
             host,
             state,
+            info,
         );
         let deadline =
             outbound.start_call(route, info.started_at, Some(RouteTimeout::Total(self.timeout)));

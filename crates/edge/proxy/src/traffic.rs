@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use synod_routing::RejectionKind;
 
 use crate::rate_limit::PerSecondLimit;
+use crate::rollout::RolloutCounters;
 
 /// The pseudo-status for a request whose client gave up waiting for the service.
 pub const NO_RESPONSE: u16 = 0;
@@ -226,11 +227,16 @@ pub(crate) struct TrafficCounters {
     by_route: Mutex<BTreeMap<(String, String), Arc<RouteCounters>>>,
     /// Counts requests that are invalid or match no route.
     pub(crate) unrouted: RouteCounters,
+    pub(crate) rollouts: RolloutCounters,
 }
 
 impl Default for TrafficCounters {
     fn default() -> Self {
-        Self { by_route: Mutex::default(), unrouted: RouteCounters::new("", "") }
+        Self {
+            by_route: Mutex::default(),
+            unrouted: RouteCounters::new("", ""),
+            rollouts: RolloutCounters::default(),
+        }
     }
 }
 

@@ -15,6 +15,8 @@ use crate::downstream::ListenerContext;
 use crate::hold::{AttemptError, HoldWaiter};
 use crate::mesh::{MeshPass, Revocation};
 use crate::node_tunnel::UpstreamStream;
+use crate::pool::CheckoutError;
+use crate::rollout::CountedAttempt;
 use crate::snapshot::ConfigSnapshot;
 
 const TUNNEL_TASK: TaskKind = TaskKind::transient("proxy-tunnel");
@@ -151,17 +153,23 @@ async fn try_endpoints(
     caller: Option<&MeshIdentity>,
     waiter: &HoldWaiter<'_>,
 ) -> Result<UpstreamStream, AttemptError> {
-    let mut tried = Vec::new();
+    let (choice, mut tried) = (snapshot.choose_version(cluster, None), Vec::new());
     loop {
-        let picked = snapshot.pick(cluster, &tried)?;
+        let picked = snapshot.pick(cluster, choice, &tried)?;
         waiter.wait_for_turn().await;
         let error = match picked.pool.connector.connect(caller).await {
-            Ok(endpoint) => return Ok(endpoint),
-            Err(error) => error,
+            Ok(endpoint) => {
+                CountedAttempt::count_connection(&picked, false);
+                return Ok(endpoint);
+            }
+            Err(error) => CheckoutError::Connect(error),
         };
+        if picked.pool.is_at_fault(&error) {
+            CountedAttempt::count_connection(&picked, true);
+        }
         tracing::debug!(instance = picked.instance, %error, "skipping endpoint");
         tried.push(picked.index);
-        if tried.len() >= picked.cluster.endpoints.len() {
+        if tried.len() >= snapshot.candidate_count(cluster, choice) {
             return Err(picked.connect_failed(error.to_string()));
         }
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod counters;
 pub(crate) mod mesh;
+pub(crate) mod rollouts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,6 +28,7 @@ use tower_service::Service;
 
 use self::counters::CounterLedger;
 use self::mesh::EdgeLedger;
+use self::rollouts::SampleLedger;
 use crate::LocalNode;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,6 +51,7 @@ pub struct ClusterView {
     pub(crate) local: LocalNode,
     pub(crate) ledger: Arc<tokio::sync::Mutex<CounterLedger>>,
     edge_ledger: Arc<tokio::sync::Mutex<EdgeLedger>>,
+    sample_ledger: Arc<tokio::sync::Mutex<SampleLedger>>,
     pub(crate) pods: Option<Arc<dyn PodSource>>,
     local_routes: Router,
     /// The ids of the nodes that are skipped, so that they do not delay every request.
@@ -69,6 +72,7 @@ impl ClusterView {
             pods,
             ledger: Arc::default(),
             edge_ledger: Arc::default(),
+            sample_ledger: Arc::default(),
             silent: Arc::default(),
         }
     }

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::routing::{get, post};
 use synod_logs::LogReader;
 
-use crate::cluster::{counters, mesh};
+use crate::cluster::{counters, mesh, rollouts};
 use crate::{ClusterView, LocalNode, checks, exec, logs};
 
 impl LocalNode {
@@ -14,6 +14,7 @@ impl LocalNode {
             .route("/v1/local/exec", post(exec::start_local))
             .route("/v1/local/facts", get(checks::read_local))
             .route("/v1/local/mesh-edges", get(mesh::read_local))
+            .route("/v1/local/rollouts", get(rollouts::read_local))
             .route("/v1/local/traffic/{app}/{since_us}", get(counters::recent_local))
             .route("/v1/local/tunnels", get(counters::local_tunnels))
             .route("/v1/local/variables", post(exec::local_variables))

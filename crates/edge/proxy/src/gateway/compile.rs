@@ -283,6 +283,7 @@ fn build_cluster(
         port: port.name.clone(),
         resilience: service.resilience.clone(),
         protocol,
+        split: mirror.version_split(&app.name, &service.name, &endpoints),
         endpoints,
         draining,
         unready_reasons,

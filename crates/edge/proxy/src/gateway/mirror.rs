@@ -3,6 +3,7 @@
 mod cluster;
 mod external;
 mod mesh;
+mod rollout;
 mod unreadable;
 mod upstream_cache;
 
@@ -243,7 +244,7 @@ impl StoreMirror {
                     }
                     set(&mut self.apps, app.to_owned(), value)
                 }
-                Some(ObjectKey::Rollout { .. }) => {}
+                Some(ObjectKey::Rollout { .. }) => return false,
                 Some(ObjectKey::External { app, service }) => {
                     self.upstreams.remove_service(app, service);
                     let key = pair(app, service);

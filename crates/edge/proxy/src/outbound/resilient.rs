@@ -1,17 +1,16 @@
 //! Sends a request whose route or service has resilience settings.
 
-use std::io::ErrorKind::{ConnectionRefused, HostUnreachable, TimedOut};
 use std::time::Duration;
 
 use synod_policy::{AttemptOutcome, retry_delay};
-use synod_routing::{ErrorCause, RouteTimeout};
+use synod_routing::{ErrorCause, RouteTimeout, VersionChoice};
 use synod_spec::Retry;
 use tokio::time::{Instant, sleep};
 
 use super::{OutboundRequest, UpstreamResponse};
 use crate::balancer::PickedEndpoint;
 use crate::hold::{AttemptError, HoldWaiter, RetryWindow};
-use crate::pool::{CheckoutError, ReusePolicy};
+use crate::pool::ReusePolicy;
 use crate::proxy_state::ProxyState;
 use crate::resilience::{Attempt, ResilienceState, ResilientCall, effective_status};
 use crate::route_match::RouteMatch;
@@ -51,10 +50,13 @@ impl OutboundRequest<'_> {
             !self.is_upgrade && retry.methods.iter().any(|method| method == self.method.as_str())
         });
         self.has_retry_policy = retry.is_some();
-        let (mut endpoints_left, mut next) = (route.endpoints_max(), None);
+        let choice = self.choice;
+        let (mut endpoints_left, mut next) = (route.endpoints_max(choice), None);
         loop {
-            let mut attempt = next.take().map_or_else(|| pick(route, state, call, proxy), Ok)?;
+            let mut attempt =
+                next.take().map_or_else(|| pick(route, choice, state, call, proxy), Ok)?;
             let endpoint = route.snapshot.endpoint(route.cluster, attempt.endpoint);
+            self.start_attempt(route, &endpoint, proxy);
             let (result, outcome) = self.try_once(&endpoint, &mut attempt, call, waiter).await;
             self.state.attempts.ejections += u32::from(attempt.finish(outcome));
             match result {
@@ -66,7 +68,7 @@ impl OutboundRequest<'_> {
                         && let delay = retry_delay(retry.backoff, call.attempts, proxy.random())
                         && delay < call.remaining()
                         && self.can_resend()
-                        && let Ok(attempt) = pick(route, state, call, proxy)
+                        && let Ok(attempt) = pick(route, choice, state, call, proxy)
                         && state.try_retry(retry.budget_percent)
                         && self.rewind()
                     {
@@ -97,14 +99,22 @@ impl OutboundRequest<'_> {
         call: &mut ResilientCall,
         waiter: &mut HoldWaiter<'_>,
     ) -> (AttemptResult, AttemptOutcome) {
-        self.state.attempts.endpoint = Some(endpoint.index);
         call.tried.push(endpoint.pool.connector.address.clone());
         waiter.wait_for_turn().await;
-        let mut lease =
-            match endpoint.pool.lease(self.reuse, self.share, self.state.certificate()).await {
-                Ok(lease) => lease,
-                Err(error) => return checkout_failure(endpoint, &error),
-            };
+        let mut lease = match endpoint
+            .pool
+            .lease(self.reuse, self.share, self.state.certificate())
+            .await
+        {
+            Ok(lease) => lease,
+            Err(error) => {
+                let outcome = match endpoint.pool.is_at_fault(&error) {
+                    true => AttemptOutcome::Failure,
+                    false => AttemptOutcome::Unknown,
+                };
+                return (AttemptResult::Unsent(self.checkout_failed(endpoint, &error)), outcome);
+            }
+        };
         waiter.release_permit();
         call.propagate(&mut self.headers);
         attempt.start_sending(self.state.progress.clone());
@@ -115,6 +125,7 @@ impl OutboundRequest<'_> {
             result = self.send(endpoint, &mut lease, may_be_stale) => result,
             after = attempt.timed_out() => {
                 let cause = ErrorCause::Timeout { service: endpoint.cluster.service.clone(), after };
+                self.state.fail_attempt(cause.status(), &cause);
                 return (AttemptResult::Sent(Err(cause)), AttemptOutcome::Failure);
             }
         };
@@ -142,6 +153,7 @@ impl OutboundRequest<'_> {
 
 fn pick<'a>(
     route: &'a RouteMatch,
+    choice: VersionChoice,
     state: &'a ResilienceState,
     call: &ResilientCall,
     proxy: &ProxyState,
@@ -150,9 +162,9 @@ fn pick<'a>(
     if let Some(after) = call.deadline.filter(|_| call.remaining().is_zero()) {
         return Err(ErrorCause::DeadlineExceeded { service: cluster.service.clone(), after }.into());
     }
-    let ranks = route.snapshot.ranks(route.cluster);
-    Attempt::pick(state, cluster, &ranks, &route.counters, call, proxy.random()).ok_or_else(|| {
-        let no_endpoints = route.pick(&[]).err();
+    let ranks = route.snapshot.ranks(route.cluster, choice);
+    Attempt::pick(state, cluster, ranks, &route.counters, call, proxy.random()).ok_or_else(|| {
+        let no_endpoints = route.pick(choice, &[]).err();
         no_endpoints.unwrap_or(ErrorCause::CircuitOpen { service: cluster.service.clone() }.into())
     })
 }
@@ -171,25 +183,4 @@ fn retry_cause(
         }),
         Err(cause) => (cause.status() >= 500).then(|| cause.clone()),
     }
-}
-
-fn checkout_failure(
-    endpoint: &PickedEndpoint<'_>,
-    error: &CheckoutError,
-) -> (AttemptResult, AttemptOutcome) {
-    let outcome = match error {
-        CheckoutError::Overloaded => {
-            return (AttemptResult::Unsent(endpoint.overloaded()), AttemptOutcome::Unknown);
-        }
-        _ if endpoint.pool.is_new() => AttemptOutcome::Unknown,
-        CheckoutError::Handshake(_) => AttemptOutcome::Failure,
-        // Other errors mean that the proxy itself has run out of descriptors or ports.
-        CheckoutError::Connect(error)
-            if matches!(error.kind(), ConnectionRefused | HostUnreachable | TimedOut) =>
-        {
-            AttemptOutcome::Failure
-        }
-        _ => AttemptOutcome::Unknown,
-    };
-    (AttemptResult::Unsent(endpoint.connect_failed(error.to_string())), outcome)
 }

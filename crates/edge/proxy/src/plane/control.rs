@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use synod_mesh::{EdgeLog, MeshEdge};
+use synod_rollout::{StepId, StepSample};
 use synod_store::{BoxFuture, Revision};
 use synod_sys::clock::now_us;
 use synod_task::Tasks;
@@ -29,7 +30,7 @@ use super::recent_traffic::RecentTraffic;
 use crate::downstream::GATEWAY;
 use crate::{
     FailedConnection, InheritedListeners, OnFailedConnection, RejectedObject, RequestSpan,
-    RouteStats, TrafficTotals, TunnelStats,
+    RolloutSamples, RouteStats, TrafficTotals, TunnelStats,
 };
 
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -73,6 +74,7 @@ pub struct DataPlaneView {
     traffic: Mutex<TrafficHistory>,
     tunnels: Mutex<Vec<TunnelStats>>,
     mesh_edges: Mutex<EdgeLog>,
+    rollouts: Mutex<RolloutSamples>,
     on_spans: OnSpans,
     /// Whether a data plane is accepting on the listeners.
     is_serving: watch::Sender<bool>,
@@ -111,6 +113,7 @@ impl DataPlaneView {
             }),
             tunnels: Mutex::default(),
             mesh_edges: Mutex::default(),
+            rollouts: Mutex::default(),
             on_spans: Box::new(drop),
             is_serving: watch::Sender::new(false),
             credentials: CredentialPublisher::new(),
@@ -161,6 +164,12 @@ impl DataPlaneView {
     #[must_use]
     pub fn mesh_edges(&self) -> Vec<MeshEdge> {
         self.mesh_edges.lock().edges().cloned().collect()
+    }
+
+    /// Returns the requests of recent rollout steps that this node has sent since this daemon started.
+    #[must_use]
+    pub fn rollout_samples(&self) -> BTreeMap<StepId, StepSample> {
+        self.rollouts.lock().steps().cloned().collect()
     }
 
     fn record_traffic(&self, services: Vec<RouteStats>) {
@@ -323,10 +332,13 @@ impl DataPlaneView {
             }
             ToDaemon::Rejected(rejected) => *self.rejected.lock() = rejected,
             ToDaemon::Tunnels(stats) => *self.tunnels.lock() = stats,
-            ToDaemon::Traffic { services, spans } => {
+            ToDaemon::Traffic { services, spans, rollouts } => {
                 self.record_traffic(services);
                 if !spans.is_empty() {
                     (self.on_spans)(spans);
+                }
+                for (id, delta) in rollouts {
+                    self.rollouts.lock().add(id, &delta);
                 }
             }
         }
@@ -634,7 +646,11 @@ mod tests {
                         responses,
                         ..RouteStats::default()
                     };
-                    let traffic = ToDaemon::Traffic { services: vec![traffic], spans: vec![] };
+                    let traffic = ToDaemon::Traffic {
+                        services: vec![traffic],
+                        spans: vec![],
+                        rollouts: vec![],
+                    };
                     sender.send(&traffic, None).await.expect("send message");
                 }
                 let command = receiver.receive().await.expect("receive command");

@@ -40,6 +40,7 @@ impl FallbackProxy {
             endpoints: Vec::new(),
             unready_reasons: vec![reason.to_owned()],
             is_being_replaced: false,
+            split: None,
             port: String::new(),
             resilience: synod_spec::Resilience::default(),
             draining: Vec::new(),

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use synod_mesh::MeshEdge;
+use synod_rollout::{StepId, StepSample};
 
 use crate::{CallerKey, RejectedObject, RequestSpan, RouteStats, TunnelSetup, TunnelStats};
 
@@ -114,6 +115,8 @@ pub(super) enum ToDaemon {
         services: Vec<RouteStats>,
         #[serde(default)]
         spans: Vec<RequestSpan>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        rollouts: Vec<(StepId, StepSample)>,
     },
     /// Replaces the previous statistics. Sent only in a cluster.
     Tunnels(Vec<TunnelStats>),

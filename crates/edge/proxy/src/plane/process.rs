@@ -28,7 +28,7 @@ use super::credential_feed::CredentialFeed;
 use super::message::{DataPlaneSetup, ToDaemon, ToPlane};
 use crate::{
     FailedConnection, Gateway, GatewayOptions, GatewayStartError, InheritedListeners, NodeTunnels,
-    OnFailedConnection, RejectedObject,
+    OnFailedConnection, RejectedObject, RolloutReport,
 };
 
 /// The initial interval between checks whether a disconnected daemon has died. The OS may be slow
@@ -452,12 +452,18 @@ async fn send_traffic(sender: &ControlSender, gateway: &Gateway) -> io::Result<(
     }
     let (services, spans) = gateway.take_traffic();
     for batch in services.chunks(SERVICES_PER_MESSAGE) {
-        let message = ToDaemon::Traffic { services: batch.to_vec(), spans: Vec::new() };
+        let message =
+            ToDaemon::Traffic { services: batch.to_vec(), spans: Vec::new(), rollouts: Vec::new() };
         sender.send(&message, None).await?;
     }
     for batch in spans.chunks(SPANS_PER_MESSAGE) {
-        let message = ToDaemon::Traffic { services: Vec::new(), spans: batch.to_vec() };
+        let message =
+            ToDaemon::Traffic { services: Vec::new(), spans: batch.to_vec(), rollouts: Vec::new() };
         sender.send(&message, None).await?;
+    }
+    let RolloutReport { samples: rollouts, spans } = gateway.take_rollout_report();
+    if !rollouts.is_empty() {
+        sender.send(&ToDaemon::Traffic { services: Vec::new(), spans, rollouts }, None).await?;
     }
     Ok(())
 }

@@ -31,16 +31,23 @@ impl<'a> Attempt<'a> {
     pub(crate) fn pick(
         state: &'a ResilienceState,
         cluster: &'a UpstreamCluster,
-        ranks: &[EndpointRank],
+        mut ranks: Vec<Option<EndpointRank>>,
         counters: &'a RouteCounters,
         call: &ResilientCall,
         random: u64,
     ) -> Option<Self> {
-        let (candidates, now) = (addresses(cluster), state.epoch.elapsed());
+        let (mut candidates, now) = (addresses(cluster), state.epoch.elapsed());
+        // Empty unless a rollout excludes endpoints.
+        let mut indexes = Vec::new();
+        if ranks.contains(&None) {
+            indexes.extend((0..ranks.len()).filter(|index| ranks[*index].is_some()));
+            candidates = indexes.iter().map(|index| candidates[*index].clone()).collect();
+            ranks.retain(Option::is_some);
+        }
         let ticket =
-            state.balancer.lock().pick_ranked(&candidates, ranks, &call.tried, now, random)?;
+            state.balancer.lock().pick_ranked(&candidates, &ranks, &call.tried, now, random)?;
         Some(Self {
-            endpoint: ticket.index,
+            endpoint: indexes.get(ticket.index).copied().unwrap_or(ticket.index),
             state,
             cluster,
             counters,

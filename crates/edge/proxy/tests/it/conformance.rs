@@ -10,6 +10,7 @@ mod client_certificates;
 mod limits;
 mod listeners;
 mod resilience;
+mod rollouts;
 mod routing;
 
 use std::collections::BTreeMap;

@@ -167,6 +167,7 @@ pub(crate) fn cluster(
         draining: Vec::new(),
         unready_reasons: vec!["stock-0-3 restarts in 4s: exited with code 3".into()],
         is_being_replaced: false,
+        split: None,
         port: "http".into(),
         resilience: synod_spec::Resilience::default(),
     }

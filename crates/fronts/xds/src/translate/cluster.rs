@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use synod_routing::{ClusterIndex, EndpointAddress, HttpRoute, UpstreamProtocol};
+use synod_routing::{ClusterIndex, EndpointAddress, HttpRoute, UpstreamCluster, UpstreamProtocol};
 use synod_spec::{Balance, Breaker, Resilience};
 
 use super::Translator;
@@ -36,7 +36,11 @@ struct EndpointPlan {
 
 impl EndpointPlan {
     fn new(routing: &NodeRouting, port: &StablePort) -> Self {
-        let endpoints = &routing.config.cluster(port.cluster).endpoints;
+        let UpstreamCluster { endpoints, split, .. } = routing.config.cluster(port.cluster);
+        // The gateway weights and counts the requests of a rollout.
+        if split.is_some() {
+            return Self { direct: Vec::new(), stable_weight: 1 };
+        }
         let best = endpoints.iter().map(|endpoint| endpoint.priority).min();
         let used = endpoints.iter().filter(|endpoint| Some(endpoint.priority) == best);
         let direct = used.clone().filter_map(|endpoint| match endpoint.address {

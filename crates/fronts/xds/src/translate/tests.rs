@@ -1,7 +1,10 @@
 use std::net::SocketAddr;
 
 use prost::Message;
-use synod_routing::{RouteTable, RouteTarget, RoutingConfig, UpstreamCluster, UpstreamEndpoint};
+use synod_routing::{
+    EndpointVersion, RouteTable, RouteTarget, RoutingConfig, UpstreamCluster, UpstreamEndpoint,
+    VersionSplit,
+};
 use synod_spec::{Policies, Resilience, Rewrite, ServicePort};
 
 use super::*;
@@ -42,6 +45,7 @@ pub(crate) fn routing(services: &[&[&str]], routes: &[HttpRoute]) -> NodeRouting
             draining: vec![],
             unready_reasons: vec![],
             is_being_replaced: false,
+            split: None,
         });
         let own = route("", "*", "/", &[vec![0; at], vec![1]].concat());
         let table = RouteTable::new(attached.iter().filter(|_| at == 0).cloned().chain([own]));
@@ -164,4 +168,15 @@ fn lists_only_local_processes_outside_the_mesh_directly() {
         });
         assert_eq!(Vec::from_iter(listed), ports_and_weights);
     }
+}
+
+#[test]
+fn lists_no_instance_directly_during_a_rollout() {
+    let mut routing = routing(&[&["127.0.0.1:1"]], &[]);
+    assert_eq!(cluster::direct_instances(&routing).count(), 1);
+    let mut clusters = routing.config.clusters().to_vec();
+    let (weight, versions) = (synod_spec::BasisPoints::ZERO, vec![EndpointVersion::Stable]);
+    clusters[0].split = Some(VersionSplit { rollout: 1, counted_step: None, weight, versions });
+    routing.config = RoutingConfig::new(1, BTreeMap::new(), clusters).unwrap();
+    assert_eq!(cluster::direct_instances(&routing).count(), 0);
 }

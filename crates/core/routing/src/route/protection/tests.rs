@@ -47,6 +47,7 @@ fn config() -> RoutingConfig {
         draining: vec![],
         unready_reasons: vec![],
         is_being_replaced: false,
+        split: None,
     };
     RoutingConfig::new(1, listeners.collect(), vec![cluster]).unwrap()
 }

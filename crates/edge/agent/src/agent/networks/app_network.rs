@@ -137,7 +137,10 @@ fn stable_ports(app: &str, service: &Service, addresses: &AddressBook) -> BTreeM
     for port in &service.ports {
         let key = AddressKey::service(app, &service.name, &port.name);
         let Some(stable) = addresses.get(&key) else { continue };
-        let is_direct = port.protocol == Protocol::Tcp && service.has_private_network();
+        // Only the gateway applies the weights of a rollout.
+        let is_direct = port.protocol == Protocol::Tcp
+            && service.has_private_network()
+            && service.rollout.is_none();
         let numbers = port.number.filter(|_| !is_direct).into_iter().chain([stable.port]);
         ports.extend(numbers.map(|number| (number, stable.port)));
     }

@@ -67,6 +67,7 @@ impl ConfigCompiler<'_> {
             draining: Vec::new(),
             unready_reasons: Vec::new(),
             is_being_replaced: false,
+            split: None,
         });
         self.add_listener(key, ListenerConfig::Tcp(cluster));
     }

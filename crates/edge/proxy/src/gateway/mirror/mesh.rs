@@ -37,8 +37,11 @@ impl StoreMirror {
             let caller = &retired.rule.caller;
             let current = self.job(&app.name, caller).filter(|_| app.services.contains_key(caller));
             let is_needed = retired.version.as_ref().is_none_or(|version| {
+                // A rollout may start instances of its stable version at any time.
+                let stable = current.and_then(|job| job.stable.as_ref());
                 current.is_none_or(|job| job.version != *version)
-                    && self.instances(&app.name, caller).any(|it| it.version == *version)
+                    && (stable.is_some_and(|job| job.version == *version)
+                        || self.instances(&app.name, caller).any(|it| it.version == *version))
             });
             if is_needed {
                 policy.add(retired);
