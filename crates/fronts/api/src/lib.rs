@@ -23,6 +23,7 @@ mod problem;
 mod releases;
 mod sagas;
 mod secrets;
+mod service_commands;
 mod services;
 mod subscriptions;
 mod telemetry;
@@ -64,6 +65,9 @@ pub use sagas::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, Sag
 pub use secrets::{
     RootKeyRotationBody, SecretChangeResponse, SecretHistory, SecretList, SecretNoteParams,
     SecretOverview, SecretValueBody,
+};
+pub use service_commands::{
+    PromoteBody, RolloutChange, RunBody, RunResponse, ScaleBody, ScaleResponse,
 };
 pub use services::{RegistrationList, ServiceParams};
 pub use subscriptions::{

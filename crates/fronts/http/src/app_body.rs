@@ -10,6 +10,7 @@ use synod_rest::{Problem, ProblemKind, is_valid_name};
 use synod_spec::{App, Auth};
 use synod_sys::clock::now_ms;
 
+mod automation;
 mod containers;
 mod values;
 
@@ -83,7 +84,9 @@ fn check(app: &App) -> Result<(), String> {
         if !service.dir.is_absolute() {
             return Err(format!("the dir of service {name} must be an absolute path"));
         }
-        containers::check(service).map_err(|reason| format!("service {name}: {reason}"))?;
+        containers::check(service)
+            .and_then(|()| automation::check(service))
+            .map_err(|reason| format!("service {name}: {reason}"))?;
         let runs_nothing = service.run.is_empty() && service.image().is_none();
         if service.external.is_some() {
             if !runs_nothing

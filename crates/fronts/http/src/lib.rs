@@ -40,6 +40,7 @@ mod releases;
 mod rollback;
 mod router;
 mod secrets;
+mod service_commands;
 mod service_metrics;
 mod services;
 mod targets;

@@ -6,7 +6,8 @@ use synod_rest::{AccessPolicy, guarded, routes};
 use crate::api::AdminApi;
 use crate::{
     apps, certificates, config, explain, health, join, kubernetes, logs, mesh, metrics, pending,
-    projections, quota, releases, rollback, secrets, services, targets, traces, usage,
+    projections, quota, releases, rollback, secrets, service_commands, services, targets, traces,
+    usage,
 };
 
 /// Returns all routes, for requests that `policy` allows.
@@ -82,6 +83,25 @@ routes! {
             body::<synod_api::RestartBody>(), status(202);
         /// Stop a service
         stop_service: post "/v1/apps/{app}/services/{service}/stop" => apps::stop, status(202);
+        /// Set the number of a service's instances
+        scale_service: post "/v1/apps/{app}/services/{service}/scale"
+            => service_commands::scale, status(202);
+        /// End the current step of a rollout, regardless of its gate
+        ///
+        /// A repeated request ends the next step too.
+        promote_rollout: post "/v1/apps/{app}/services/{service}/rollout/promote"
+            => service_commands::promote, status(202);
+        /// Fail a rollout, which is then reverted or halted
+        abort_rollout: post "/v1/apps/{app}/services/{service}/rollout/abort"
+            => service_commands::abort, status(202);
+        /// Run a task once
+        ///
+        /// Each request starts another run.
+        start_run: post "/v1/apps/{app}/services/{service}/runs"
+            => service_commands::start_run, status(202);
+        /// Stop a run of a task
+        cancel_run: post "/v1/apps/{app}/services/{service}/runs/{run}/cancel"
+            => service_commands::cancel_run, status(202);
     }
     "releases" {
         /// List the images and artifacts that apps and releases use

@@ -14,6 +14,7 @@ mod nodes;
 mod releases;
 mod sagas;
 mod secrets;
+mod service_commands;
 mod subscriptions;
 mod telemetry;
 mod view;

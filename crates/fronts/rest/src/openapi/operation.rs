@@ -244,6 +244,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
             "profiles" => ("string", "Names of profiles, separated by commas."),
             "saga" => ("string", "The saga's id; to start a saga, its name in the manifest."),
             "release" => ("integer", "The release's number."),
+            "run" => ("integer", "The run's number."),
             "service" => ("string", "The service's name."),
             "slot" => ("integer", "The slot's number, from 0."),
             "stream" => ("string", "The stream's name, which is the `subject` of its events."),
