@@ -3,6 +3,7 @@
 mod display_events;
 mod failure_logs;
 mod outage;
+mod rollouts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use jiff::Timestamp;
 use synod_agent::offline;
 use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::log_lines;
+use synod_cli_session::rollout_tracker::{RolloutTracker, is_advancing, open_rollout};
 use synod_client::{AdminClient, JsonLineStream};
 use synod_correlate::printable;
 use synod_daemon::launch::SHORT_DAEMON_TIMEOUT;
@@ -44,6 +46,8 @@ pub(crate) enum WaitOutcome {
     /// Another command stopped the app.
     Gone,
     Interrupted,
+    /// The remaining services wait for `synod rollout promote`.
+    Paused,
     /// Every service is in its desired state: ready, done or stopped.
     Settled,
 }
@@ -76,6 +80,9 @@ pub(crate) struct AppWatcher {
     /// If set, the directory used to verify that ready instances are still running.
     data_dir: Option<DataDir>,
     pub(crate) is_cluster: bool,
+    pub(crate) rollouts: RolloutTracker,
+    /// The instances that a restart replaces. The state of a service in a rollout does not show them.
+    old_instances: BTreeSet<String>,
 }
 
 impl AppWatcher {
@@ -98,6 +105,8 @@ impl AppWatcher {
             terminal,
             data_dir: None,
             is_cluster: false,
+            rollouts: RolloutTracker::default(),
+            old_instances: BTreeSet::new(),
         })
     }
 
@@ -205,12 +214,11 @@ impl AppWatcher {
     pub(crate) async fn wait_until_settled(
         &mut self,
         interrupts: &mut Interrupts,
-        timeout: Duration,
+        mut deadline: CommandDeadline,
         hint: &str,
     ) -> Result<WaitOutcome> {
-        let timeout = CommandDeadline::new(timeout);
         loop {
-            match self.watch_until_settled(interrupts, timeout, hint).await {
+            match self.watch_until_settled(interrupts, &mut deadline, hint).await {
                 Err(error) => {
                     if let Some(outcome) = self.reconnect(error, interrupts).await? {
                         return Ok(outcome);
@@ -224,11 +232,9 @@ impl AppWatcher {
     async fn watch_until_settled(
         &mut self,
         interrupts: &mut Interrupts,
-        deadline: CommandDeadline,
+        deadline: &mut CommandDeadline,
         hint: &str,
     ) -> Result<WaitOutcome> {
-        let timeout = deadline.elapsed();
-        tokio::pin!(timeout);
         let notice_timer = tokio::time::sleep(START_NOTICE_DELAY);
         tokio::pin!(notice_timer);
         let mut pending_shown = self.display.redraws();
@@ -252,6 +258,13 @@ impl AppWatcher {
                     if status.state == AppState::Remove {
                         // Check this first, because a removed app would also count as settled.
                         return Ok(self.report_gone());
+                    }
+                    self.check_rollouts(&status).await?;
+                    let has_rollout = status.services.iter().any(is_advancing);
+                    deadline.set_suspended(has_rollout);
+                    pending_shown |= has_rollout;
+                    if self.report_pause(&status, |_| true) {
+                        return Ok(WaitOutcome::Paused);
                     }
                     if is_up_to_date(&status) {
                         self.display.finish(&status);
@@ -280,7 +293,7 @@ impl AppWatcher {
                     }
                     last_status = Some(status);
                 }
-                waited = &mut timeout => {
+                waited = deadline.elapsed() => {
                     let message = format!("{} is not ready after {waited}", self.app);
                     let message = match &last_status {
                         Some(status) => self.unready_error(status, &message, hint).await?.message,
@@ -321,36 +334,39 @@ impl AppWatcher {
         let mut was_failing = false;
         loop {
             tokio::select! {
-                            biased;
-                            () = interrupts.next() => {
-                                // The shutdown draws its own table.
-                                self.display.clear();
-                                return Ok(WaitOutcome::Interrupted);
-                            }
-                            status = self.statuses.next::<AppStatus>() => {
-                                let Some(status) = status? else { return Ok(self.report_gone()) };
-                                if status.state == AppState::Run && self.is_stale(&status) {
-                                    continue;
-                                }
-                                self.show(&status).await?;
-                                let is_failing = has_failed_reload(&status);
-                                if !std::mem::replace(&mut was_failing, is_failing) && is_failing {
-                                    let pending = format_pending(&status, |_| true);
-                                    self.display.info(&format!("{} failed to reload:{pending}", self.app));
-                                }
-                                let is_ready = is_up_to_date(&status) && status.state == AppState::Run;
-                                if is_ready && !std::mem::replace(ready_printed, true) {
-                                    if !self.display.redraws() {
-                                        self.display.finish(&status);
-                                    }
-                                    self.display.explain_remote_urls(&status);
-            let effect = if self.is_cluster { "leaves it running" } else { "stops it" };
-                                    self.display.info(&format!("{} is ready; Ctrl-C {effect}", self.app));
-                                    self.print_warnings(&status).await?;
-                                }
-                            }
-                            event = self.events.next() => self.handle_event(event?),
+                biased;
+                () = interrupts.next() => {
+                    // The shutdown draws its own table.
+                    self.display.clear();
+                    return Ok(WaitOutcome::Interrupted);
+                }
+                status = self.statuses.next::<AppStatus>() => {
+                    let Some(status) = status? else { return Ok(self.report_gone()) };
+                    if status.state == AppState::Run && self.is_stale(&status) {
+                        continue;
+                    }
+                    self.show(&status).await?;
+                    if let Err(failure) = self.check_rollouts(&status).await {
+                        self.display.info(&failure.message);
+                    }
+                    let is_failing = has_failed_reload(&status);
+                    if !std::mem::replace(&mut was_failing, is_failing) && is_failing {
+                        let pending = format_pending(&status, |_| true);
+                        self.display.info(&format!("{} failed to reload:{pending}", self.app));
+                    }
+                    let is_ready = is_up_to_date(&status) && status.state == AppState::Run;
+                    if is_ready && !std::mem::replace(ready_printed, true) {
+                        if !self.display.redraws() {
+                            self.display.finish(&status);
                         }
+                        self.display.explain_remote_urls(&status);
+                        let effect = if self.is_cluster { "leaves it running" } else { "stops it" };
+                        self.display.info(&format!("{} is ready; Ctrl-C {effect}", self.app));
+                        self.print_warnings(&status).await?;
+                    }
+                }
+                event = self.events.next() => self.handle_event(event?),
+            }
         }
     }
 
@@ -403,10 +419,8 @@ impl AppWatcher {
         goal: ServiceGoal,
         services: &[String],
         interrupts: &mut Interrupts,
-        deadline: CommandDeadline,
+        mut deadline: CommandDeadline,
     ) -> Result<WaitOutcome> {
-        let timeout = deadline.elapsed();
-        tokio::pin!(timeout);
         let mut pending_shown = false;
         let notice_timer = tokio::time::sleep(WAIT_NOTICE_DELAY);
         tokio::pin!(notice_timer);
@@ -423,7 +437,13 @@ impl AppWatcher {
                 }
                 status = self.statuses.next::<AppStatus>() => {
                     let Some(status) = status? else { return Ok(self.report_gone()) };
-                    if goal.is_reached(&status, services)? {
+                    let is_reached = goal.is_reached(&status, services, &self.old_instances)?;
+                    if goal == ServiceGoal::Replaced
+                        && self.check_restart(&status, services, &mut deadline).await?
+                    {
+                        return Ok(WaitOutcome::Paused);
+                    }
+                    if is_reached {
                         return Ok(WaitOutcome::Settled);
                     }
                     if goal == ServiceGoal::Replaced
@@ -435,7 +455,7 @@ impl AppWatcher {
                     }
                     last_status = Some(status);
                 }
-                waited = &mut timeout => {
+                waited = deadline.elapsed() => {
                     let names = services.join(", ");
                     let verb = match goal {
                         ServiceGoal::Replaced => "been replaced",
@@ -519,7 +539,12 @@ impl AppWatcher {
 impl ServiceGoal {
     /// Returns whether all `services` have reached the goal. Fails if another command has
     /// overridden it.
-    fn is_reached(self, status: &AppStatus, services: &[String]) -> Result<bool> {
+    fn is_reached(
+        self,
+        status: &AppStatus,
+        services: &[String],
+        old_instances: &BTreeSet<String>,
+    ) -> Result<bool> {
         let mut all_reached = true;
         for name in services {
             let service = status.services.iter().find(|service| service.name == *name);
@@ -537,11 +562,25 @@ impl ServiceGoal {
             }
             all_reached &= match (self, service) {
                 (Self::Stopped, _) => instances == 0,
-                (Self::Replaced, Some(service)) if service.external.is_some() => true,
+                (Self::Replaced, Some(service))
+                    if service.external.is_some() || service.schedule.is_some() =>
+                {
+                    true
+                }
+                (Self::Replaced, Some(service)) if open_rollout(service).is_some() => {
+                    !is_advancing(service)
+                        && service.summary.ready == service.summary.desired
+                        && service
+                            .instances
+                            .iter()
+                            .all(|it| !old_instances.contains(&it.instance.id))
+                }
                 (Self::Replaced, Some(service)) => {
                     let state = service.summary.state;
+                    let serving =
+                        service.serving_instances().filter(|it| it.instance.run.is_none());
                     matches!(state, ServiceState::Done | ServiceState::Ready)
-                        && u32::try_from(service.serving_instances().count())
+                        && u32::try_from(serving.count())
                             .is_ok_and(|serving| serving == service.summary.desired)
                 }
                 (Self::Replaced, None) => false,

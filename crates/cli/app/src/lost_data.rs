@@ -79,7 +79,9 @@ pub(crate) fn lost_data_owner<'a>(
     lost: &'a BTreeSet<String>,
 ) -> Option<&'a str> {
     let service = status.services.iter().find(|service| service.name == task)?;
-    let is_done = service.kind == Kind::Task && service.summary.state == ServiceState::Done;
+    let is_done = service.kind == Kind::Task
+        && service.schedule.is_none()
+        && service.summary.state == ServiceState::Done;
     let needed = transitive_needs(status, task);
     // A rebuilt read model uses a new directory, and the one in the manifest is deleted on purpose.
     let is_rebuilt = |name: &str| {

@@ -1,5 +1,7 @@
 //! `synod restart` and `synod stop`.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use clap::Args;
 use synod_api::RestartBody;
@@ -103,7 +105,8 @@ pub(crate) async fn transition(
                 running
             }
         }
-        ServiceGoal::Stopped => select(|service| service.state != ServiceState::Done)?,
+        // A scheduled task is done, with no desired instance.
+        ServiceGoal::Stopped => select(|it| it.state != ServiceState::Done || it.desired == 0)?,
     };
     if targets.is_empty() {
         let message = "the app has only tasks; name the tasks to run again";
@@ -114,8 +117,10 @@ pub(crate) async fn transition(
         ServiceGoal::Stopped => ("stopping", "has stopped"),
     };
     let mut external = Vec::new();
+    let mut baselines = BTreeMap::new();
     for (app, services) in &mut targets {
         let status = session.with_retry(async || client.app(app).show().await).await?;
+        baselines.insert(app.clone(), status.clone());
         if goal == ServiceGoal::Stopped && services.len() > 1 {
             sort_dependents_first(&status, services);
         }
@@ -160,6 +165,7 @@ pub(crate) async fn transition(
     for (app, services) in &targets {
         let outcome = session.with_retry(async || {
             let mut watcher = AppWatcher::open(&client, app, session.terminal).await?;
+            watcher.set_baseline(&baselines[app]);
             watcher.wait_for_goal(goal, services, &mut interrupts, deadline).await
         });
         let outcome = match outcome.await {
@@ -172,6 +178,7 @@ pub(crate) async fn transition(
         };
         match outcome {
             WaitOutcome::Settled => {}
+            WaitOutcome::Paused => continue,
             WaitOutcome::Interrupted => return Ok(Exit::Interrupted),
             // A removed app counts as stopped.
             WaitOutcome::Gone if goal == ServiceGoal::Stopped => continue,

@@ -1,14 +1,15 @@
 //! `synod rollback`.
 
-use std::time::Duration;
-
 use anyhow::Result;
 use clap::Args;
 use synod_api::{RollbackBody, RollbackResponse};
+use synod_cli_session::deadline::CommandDeadline;
+use synod_cli_session::rollout_tracker::RolloutTracker;
 use synod_cli_session::wait::WaitArgs;
 use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch;
+use synod_jobs::ApplyPlan;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_releases::rollback::default_target;
 use synod_term::{Exit, OutputFormat};
@@ -71,8 +72,8 @@ async fn execute(session: &CliSession, args: &RollbackArgs) -> Result<Exit> {
         OutputFormat::Table if args.plan => terminal.print(&format_response(&response, true))?,
         OutputFormat::Table => terminal.info(&format_response(&response, false)),
     }
-    match args.wait.timeout().filter(|_| !args.plan) {
-        Some(timeout) => wait(session, &client, &app, timeout, &mut interrupts).await,
+    match args.wait.deadline().filter(|_| !args.plan) {
+        Some(deadline) => wait(session, &client, &response.plan, deadline, &mut interrupts).await,
         None => Ok(Exit::Success),
     }
 }
@@ -110,21 +111,23 @@ fn format_response(
 async fn wait(
     session: &CliSession,
     client: &AdminClient,
-    app: &str,
-    timeout: Duration,
+    plan: &ApplyPlan,
+    deadline: CommandDeadline,
     interrupts: &mut Interrupts,
 ) -> Result<Exit> {
+    let app = &plan.app;
     let Some(mut watcher) = watch_app(session, client, app).await? else { return Ok(Exit::Failed) };
+    watcher.rollouts = RolloutTracker::from_plan(plan);
     let hint = format!(
         "the rollback stays in effect, and running instances keep running. `synod why` shows the \
          cause, and `synod release ls --app {app}` lists other releases"
     );
-    Ok(match watcher.wait_until_settled(interrupts, timeout, &hint).await? {
+    Ok(match watcher.wait_until_settled(interrupts, deadline, &hint).await? {
         WaitOutcome::Gone => Exit::Failed,
         WaitOutcome::Interrupted => {
             session.terminal.info("the rollback continues; `synod ps` shows its progress");
             Exit::Interrupted
         }
-        WaitOutcome::Settled => Exit::Success,
+        WaitOutcome::Paused | WaitOutcome::Settled => Exit::Success,
     })
 }

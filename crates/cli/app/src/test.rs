@@ -262,8 +262,8 @@ async fn run_when_ready(
         return Ok(TestOutcome::AppGone);
     };
     let hint = "the app is being stopped, and the command was not run";
-    match watcher.wait_until_settled(interrupts, args.wait, hint).await? {
-        WaitOutcome::Settled => {}
+    match watcher.wait_until_settled(interrupts, CommandDeadline::new(args.wait), hint).await? {
+        WaitOutcome::Paused | WaitOutcome::Settled => {}
         WaitOutcome::Gone => return Ok(TestOutcome::AppGone),
         WaitOutcome::Interrupted => return Ok(TestOutcome::Interrupted),
     }

@@ -17,12 +17,14 @@ use synod_api::ApplyRequest;
 use synod_build::builds::images::dockerfile_build;
 use synod_build::builds::{self, AppLock, BuildPolicy};
 use synod_build::sources;
+use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
+use synod_cli_session::rollout_tracker::{RolloutTracker, open_rollout};
 use synod_cli_session::{CliSession, pending, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_datadir::{ChoiceEffect, StoreChoice, pending_down, secret_variables};
-use synod_jobs::{ApplyParams, ApplyPlan, Sources};
+use synod_jobs::{AppStatus, ApplyParams, ApplyPlan, PlanChange, PlanTarget, Sources};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_spec::App;
 use synod_term::Exit;
@@ -36,6 +38,8 @@ use crate::{config_sources, lost_data, secret_sources};
 use cluster::ClusterTarget;
 use reload::AppReloader;
 use submit::submit;
+
+const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 
 /// Start an app, or update a running app to match its manifest.
 ///
@@ -81,6 +85,10 @@ pub struct UpArgs {
     #[arg(long, conflicts_with_all = ["detach", "plan"])]
     watch: bool,
 
+    /// Replace instances without their canary or blue-green steps, and promote unfinished rollouts
+    #[arg(long)]
+    no_canary: bool,
+
     /// Describe the change in the history of releases, configurations and secrets
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
@@ -106,9 +114,21 @@ pub struct UpArgs {
     )]
     members: Option<u8>,
 
-    /// With --detach, how long to wait for the app to become ready
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = humantime::parse_duration)]
-    wait: Duration,
+    /// With --detach, how long to wait for the app to become ready [default: 5m, not counting
+    /// the steps of rollouts]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
+}
+
+impl UpArgs {
+    fn skips_canary(&self, app: &App) -> bool {
+        self.no_canary && has_rollouts(app)
+    }
+}
+
+/// Other apps do not send `skip_canary`, which older daemons refuse.
+fn has_rollouts(app: &App) -> bool {
+    app.services.values().any(|service| service.rollout.is_some())
 }
 
 pub fn run(session: &CliSession, args: &UpArgs) -> Result<Exit> {
@@ -136,7 +156,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let build = if args.build { BuildPolicy::Always } else { BuildPolicy::IfChanged };
     let policy = RefreshPolicy { build, always_pull: args.pull };
     if args.plan {
-        return plan::run(session, app, policy, args.force).await;
+        return plan::run(session, app, policy, args).await;
     }
     let mut interrupts = Interrupts::new()?;
     let build_lock =
@@ -151,6 +171,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let baseline = reload::FileBaseline::new(session, args, &app);
     let mut request = read_request(session, app.clone())?;
     (request.apply.force, request.message) = (args.force, args.message.clone());
+    request.apply.skip_canary = args.skips_canary(&app);
     let socket = session.data_dir.socket();
     let had_daemon = socket.exists();
     let applied = apply(session, request, &app, build_lock, policy, &mut interrupts).await;
@@ -158,18 +179,21 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         // The refusal is the error to report.
         let _ = launch::shutdown_if_idle(&AdminClient::new(&socket), &session.data_dir).await;
     }
-    let AppliedApp { client, sources, .. } = applied?;
+    let AppliedApp { client, sources, rollouts, .. } = applied?;
     crate::console::print_app_link(&client, &name, session).await;
     let Some(mut watcher) = watch_app(session, &client, &name).await? else {
         return Ok(if args.detach { Exit::Failed } else { Exit::Success });
     };
+    watcher.rollouts = rollouts;
     if args.logs {
         watcher.follow_logs(logs_since).await?;
     }
     if args.detach {
         let hint = "run `synod why` for the cause. Running instances keep running. Fix the failure or \
              revert the change, then run `synod up` again; `synod down` stops the app";
-        return match watcher.wait_until_settled(&mut interrupts, args.wait, hint).await? {
+        let deadline = CommandDeadline::with_default(args.wait, DEFAULT_WAIT);
+        return match watcher.wait_until_settled(&mut interrupts, deadline, hint).await? {
+            WaitOutcome::Paused => Ok(Exit::Success),
             WaitOutcome::Settled => {
                 session.with_retry(async || published_ports::check(&client, &app).await).await?;
                 Ok(Exit::Success)
@@ -187,7 +211,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
             biased;
             outcome = watcher.wait_until_interrupted(&mut interrupts) => match outcome? {
                 WaitOutcome::Gone => return Ok(Exit::Success),
-                WaitOutcome::Interrupted | WaitOutcome::Settled => break,
+                WaitOutcome::Interrupted | WaitOutcome::Paused | WaitOutcome::Settled => break,
             },
             () = reloader.changed() => logs_since = Timestamp::now(),
         }
@@ -251,6 +275,7 @@ pub(crate) async fn start(
     interrupts: &mut Interrupts,
 ) -> Result<AdminClient> {
     let mut request = read_request(session, app.clone())?;
+    request.apply.skip_canary = has_rollouts(&app);
     request.apply.orphan_after_ms =
         orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     Ok(apply(session, request, &app, build_lock, policy.into(), interrupts).await?.client)
@@ -287,6 +312,7 @@ struct AppliedApp {
     /// The services' source files at the time of the apply.
     sources: BTreeMap<String, Sources>,
     is_unchanged: bool,
+    rollouts: RolloutTracker,
 }
 
 /// Builds and scans the services in `selected`, then applies the app. Other services keep their
@@ -335,9 +361,14 @@ async fn apply(
     if request.apply.orphan_after_ms.is_none() {
         synod_datadir::test_only::clear(data_dir, &selected.name)?;
     }
+    let before = match has_rollouts(selected) {
+        true => client.app(&selected.name).show().await.ok(),
+        false => None,
+    };
     let applied = session
         .with_retry(async || submit(session, &client, AdminClient::apply_app, &mut request).await);
     let mut plan = interrupts.defer_during(terminal, applied).await?;
+    let rollouts = track_rollouts(&plan, before.as_ref());
     stale_restarts::record_reruns(&reruns, &mut plan);
     stale_restarts::restart_stale(&client, &local, &source_scan.sources, &mut plan).await?;
     let referenced_variables = caller_env::referenced_variables(&request.apply.app);
@@ -357,7 +388,22 @@ async fn apply(
         session.with_retry(warn).await?;
         images::collect_garbage(session, image_lock).await;
     }
-    Ok(AppliedApp { client, sources: source_scan.sources, is_unchanged: plan.is_empty() })
+    Ok(AppliedApp { client, sources: source_scan.sources, is_unchanged: plan.is_empty(), rollouts })
+}
+
+/// Follows the rollouts that an apply starts or continues, which may end before the watch begins.
+fn track_rollouts(plan: &ApplyPlan, before: Option<&AppStatus>) -> RolloutTracker {
+    let mut tracker = RolloutTracker::from_plan(plan);
+    for service in before.iter().flat_map(|status| &status.services) {
+        let row =
+            plan.rows.iter().find(|it| it.target == PlanTarget::Service && it.name == service.name);
+        if let Some(open) = open_rollout(service)
+            && row.is_some_and(|row| row.change == PlanChange::Unchanged)
+        {
+            tracker.follow(&service.name, open.id);
+        }
+    }
+    tracker
 }
 
 /// Notes the secrets whose source is absent, which may be a mistake.

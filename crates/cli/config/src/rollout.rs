@@ -1,9 +1,13 @@
 //! Waits until every instance has a changed configuration or secret.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use synod_cli_session::CliSession;
+use synod_cli_session::rollout_tracker::{
+    RolloutTracker, awaiting_promotion, is_advancing, promotion_hints,
+};
 pub(crate) use synod_cli_session::wait::WaitArgs;
 use synod_jobs::{AppStatus, ServiceStatus};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
@@ -14,6 +18,7 @@ use crate::target::TargetApp;
 
 /// The wait polls, because a watch may start with a status from before the change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const ROLLOUT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +27,7 @@ pub(crate) enum ChangedValue<'a> {
     Config {
         name: &'a str,
         apps: &'a [String],
+        release: Option<u64>,
     },
     Secret(&'a str),
 }
@@ -41,18 +47,43 @@ pub(crate) async fn wait_for_rollout(
     changed: ChangedValue<'_>,
     undo_command: &str,
 ) -> Result<Exit> {
-    let Some(deadline) = wait.deadline() else { return Ok(Exit::Success) };
+    let Some(mut deadline) = wait.deadline() else { return Ok(Exit::Success) };
+    let terminal = &session.terminal;
     let mut interrupts = Interrupts::new()?;
+    let mut trackers = BTreeMap::<String, RolloutTracker>::new();
+    let mut notice_at = Some(Instant::now() + NOTICE_DELAY);
     let mut pending = Vec::new();
-    let (kind, summary) = tokio::select! {
-        biased;
-        () = interrupts.next() => (FailureKind::Interrupted, "interrupted".to_owned()),
-        polled = poll(session, target, changed, &mut pending) => match polled {
-            Ok(()) if pending.is_empty() => return Ok(Exit::Success),
-            Ok(()) => (FailureKind::Failed, "a service fails with the change".to_owned()),
-            Err(error) => (kind_of(&error), format!("cannot tell whether the instances have the change: {error:#}")),
-        },
-        waited = deadline.elapsed() => (FailureKind::TimedOut, format!("the change is not complete after {waited}")),
+    let (kind, summary) = loop {
+        let apps = tokio::select! {
+            biased;
+            () = interrupts.next() => break (FailureKind::Interrupted, "interrupted".to_owned()),
+            apps = session.with_retry(async || affected_services(target, changed).await) => match apps {
+                Ok(apps) => apps,
+                Err(error) => break (kind_of(&error), format!("cannot tell whether the instances have the change: {error:#}")),
+            },
+            waited = deadline.elapsed() => break (FailureKind::TimedOut, format!("the change is not complete after {waited}")),
+        };
+        pending.clear();
+        for status in &apps {
+            let tracker = trackers.entry(status.app.clone()).or_default();
+            check_rollouts(session, target, changed, tracker, status).await?;
+            let paused = awaiting_promotion(status);
+            let services = status.services.iter().filter(|it| !paused.contains(&&*it.name));
+            pending.extend(services.filter_map(check_service));
+        }
+        if pending.is_empty() {
+            apps.iter().flat_map(promotion_hints).for_each(|hint| terminal.info(&hint));
+            return Ok(Exit::Success);
+        }
+        if pending.iter().any(|service| service.is_failing) {
+            break (FailureKind::Failed, "a service fails with the change".to_owned());
+        }
+        let has_rollout = apps.iter().flat_map(|app| &app.services).any(is_advancing);
+        deadline.set_suspended(has_rollout);
+        if notice_at.take_if(|at| *at <= Instant::now()).is_some() && !has_rollout {
+            terminal.info(&format!("still waiting:{}", format_pending(&pending)));
+        }
+        tokio::time::sleep(if has_rollout { ROLLOUT_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     };
     let mut message = format!(
         "{summary}{}\nthe change is stored, and Synod keeps applying it",
@@ -67,35 +98,39 @@ pub(crate) async fn wait_for_rollout(
     Err(Failure::new(kind, message).into())
 }
 
-/// Updates `pending` until it is empty or a service has failed.
-async fn poll(
+/// Prints the progress of canary and blue-green rollouts, and fails if one does.
+async fn check_rollouts(
     session: &CliSession,
     target: &TargetApp,
     changed: ChangedValue<'_>,
-    pending: &mut Vec<PendingService>,
+    tracker: &mut RolloutTracker,
+    status: &AppStatus,
 ) -> Result<()> {
-    let mut notice_at = Some(Instant::now() + NOTICE_DELAY);
-    loop {
-        *pending = session.with_retry(async || list_pending(target, changed).await).await?;
-        if pending.is_empty() || pending.iter().any(|service| service.is_failing) {
-            return Ok(());
+    // The rollout may have been reverted before the first poll.
+    for service in status.services.iter().filter(|_| status.app == target.app) {
+        if let ChangedValue::Config { release: Some(release), .. } = changed
+            && let Some(rollout) = &service.rollout
+            && rollout.state.releases.contains(&release)
+        {
+            tracker.follow(&service.name, rollout.state.id);
         }
-        if notice_at.take_if(|at| *at <= Instant::now()).is_some() {
-            session.terminal.info(&format!("still waiting:{}", format_pending(pending)));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    let terminal = &session.terminal;
+    tracker.progress(status, terminal).iter().for_each(|line| terminal.info(line));
+    let failure = tracker.take_failure(&target.client, status, terminal).await;
+    failure.map_or(Ok(()), |failure| Err(failure.into()))
 }
 
-async fn list_pending(
+/// Returns the status of each app, with only the services that use `changed`.
+async fn affected_services(
     target: &TargetApp,
     changed: ChangedValue<'_>,
-) -> Result<Vec<PendingService>> {
+) -> Result<Vec<AppStatus>> {
     let apps = match changed {
         ChangedValue::Config { apps, .. } => apps,
         ChangedValue::Secret(_) => std::slice::from_ref(&target.app),
     };
-    let is_affected = |service: &&ServiceStatus| match changed {
+    let is_affected = |service: &ServiceStatus| match changed {
         ChangedValue::Config { name, .. } => service
             .bindings
             .configs
@@ -103,15 +138,16 @@ async fn list_pending(
             .any(|config| config.app == target.app && config.name == name),
         ChangedValue::Secret(name) => service.bindings.secrets.contains_key(name),
     };
-    let mut pending = Vec::new();
+    let mut statuses = Vec::new();
     for app in apps {
-        let AppStatus { services, .. } = match target.client.app(app).show().await {
+        let mut status = match target.client.app(app).show().await {
             Err(error) if kind_of(&error) == FailureKind::NotFound => continue,
             status => status?,
         };
-        pending.extend(services.iter().filter(is_affected).filter_map(check_service));
+        status.services.retain(is_affected);
+        statuses.push(status);
     }
-    Ok(pending)
+    Ok(statuses)
 }
 
 fn check_service(service: &ServiceStatus) -> Option<PendingService> {

@@ -4,8 +4,14 @@ use clap::Command;
 
 /// The commands by heading. The headings match `docs/reference/cli.md`.
 const GROUPS: [(&str, &[&str]); 11] = [
-    ("Run apps", &["init", "check", "up", "down", "restart", "stop", "exec", "env", "image"]),
-    ("Configure and release", &["config", "secret", "cert", "release", "rollback"]),
+    (
+        "Run apps",
+        &[
+            "init", "check", "up", "down", "restart", "stop", "scale", "run", "task", "exec",
+            "env", "image",
+        ],
+    ),
+    ("Configure and release", &["config", "secret", "cert", "release", "rollout", "rollback"]),
     (
         "Inspect and debug",
         &["ps", "services", "logs", "top", "trace", "why", "alert", "route", "console"],

@@ -15,7 +15,7 @@ use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use synod_cli_app::{
     check, console, daemon, down, exec, image, init, proxy, ps, rehearse, relay, restart, rollback,
-    route, sandbox, services, test, up, why, xds,
+    rollout, route, sandbox, scale, services, task, test, up, why, xds,
 };
 use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, lost_quorum, member, migrate, receipt, roster, server,
@@ -84,6 +84,12 @@ enum CliCommand {
     Restart(LazyArgs<restart::RestartArgs>),
     /// Stop services; `synod up` starts them again
     Stop(LazyArgs<restart::StopArgs>),
+    /// Set the number of a service's instances
+    Scale(LazyArgs<scale::ScaleArgs>),
+    /// Run a task once, and print its output
+    Run(LazyArgs<task::RunArgs>),
+    /// List, read and cancel the runs of tasks
+    Task(LazyArgs<task::TaskArgs>),
     /// Run a command with a service's environment, directory and user
     Exec(LazyArgs<exec::ExecArgs>),
     /// Print a service's environment as shell exports
@@ -108,6 +114,8 @@ enum CliCommand {
     Cert(LazyArgs<cert::CertArgs>),
     /// List, show and compare releases
     Release(LazyArgs<release::ReleaseArgs>),
+    /// Show, promote and abort canary and blue-green rollouts
+    Rollout(LazyArgs<rollout::RolloutArgs>),
     /// Restore an earlier release of an app
     Rollback(LazyArgs<rollback::RollbackArgs>),
     /// List read models, and rebuild them while they serve
@@ -290,6 +298,10 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         CliCommand::Alert(args) => alert::run(&session, &args),
         CliCommand::Cert(args) => cert::run(&session, &args),
         CliCommand::Release(args) => release::run(&session, &args),
+        CliCommand::Rollout(args) => rollout::run(&session, &args),
+        CliCommand::Scale(args) => scale::run(&session, &args),
+        CliCommand::Run(args) => task::run_once(&session, &args),
+        CliCommand::Task(args) => task::run(&session, &args),
         CliCommand::Rollback(args) => rollback::run(&session, &args),
         CliCommand::Projection(args) => projection::run(&session, &args),
         CliCommand::Services(args) => services::run(&session, &args),

@@ -15,13 +15,29 @@ const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 pub struct CommandDeadline {
     timeout: Duration,
     expires_at: Instant,
+    is_default: bool,
+    is_suspended: bool,
 }
 
 impl CommandDeadline {
     pub fn new(timeout: Duration) -> Self {
         // Clamp the timeout to avoid overflow.
         let expires_at = Instant::now() + timeout.min(Duration::from_secs(1 << 32));
-        Self { timeout, expires_at }
+        Self { timeout, expires_at, is_default: false, is_suspended: false }
+    }
+
+    /// Uses `default` unless the user has chosen a timeout.
+    pub fn with_default(chosen: Option<Duration>, default: Duration) -> Self {
+        Self { is_default: chosen.is_none(), ..Self::new(chosen.unwrap_or(default)) }
+    }
+
+    /// Suspends a default timeout while the operation has its own deadline, and restarts it
+    /// afterwards. A timeout that the user has chosen is unaffected.
+    pub fn set_suspended(&mut self, is_suspended: bool) {
+        if self.is_default && self.is_suspended != is_suspended {
+            let remaining = if is_suspended { Duration::MAX } else { self.timeout };
+            (self.expires_at, self.is_suspended) = (Self::new(remaining).expires_at, is_suspended);
+        }
     }
 
     /// Completes at the deadline, and returns the timeout as text.

@@ -7,6 +7,8 @@ pub mod log_lines;
 pub mod manifest_file;
 pub mod pending;
 pub mod resolve;
+pub mod rollout_text;
+pub mod rollout_tracker;
 mod session;
 mod store_outage;
 pub mod wait;

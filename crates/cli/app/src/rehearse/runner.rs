@@ -9,6 +9,7 @@ use anyhow::Result;
 use serde_json::Value;
 use synod_agent::SuppliedEnvironment;
 use synod_api::ApplyRequest;
+use synod_cli_session::deadline::CommandDeadline;
 use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_datadir::StoreChoice;
@@ -234,8 +235,13 @@ impl SeedRun<'_> {
         let mut app = self.proxy_routes.rewrite_app(self.runner.app)?;
         match app.services.get_mut(LOAD) {
             // A failure of the load is a finding, so do not retry it.
-            Some(load) if with_load => load.restart.tries = Some(1),
+            Some(load) if with_load => (load.restart.tries, load.schedule) = (Some(1), None),
             _ => drop(app.services.remove(LOAD)),
+        }
+        for service in app.services.values_mut() {
+            // A seed must give the same instances at any load and time of day.
+            (service.rollout, service.autoscale) = (None, None);
+            service.schedule.iter_mut().for_each(|schedule| schedule.cron = None);
         }
         let apply = ApplyParams {
             app,
@@ -287,7 +293,8 @@ impl SeedRun<'_> {
         let app = &self.runner.app.name;
         let mut watcher = AppWatcher::open(&self.client, app, session.terminal).await?;
         let hint = "the rehearsal stops the copy and leaves nothing running";
-        let outcome = watcher.wait_until_settled(interrupts, timeout, hint).await?;
+        let outcome =
+            watcher.wait_until_settled(interrupts, CommandDeadline::new(timeout), hint).await?;
         Ok(outcome == WaitOutcome::Settled)
     }
 

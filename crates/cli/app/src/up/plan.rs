@@ -28,7 +28,7 @@ use synod_term::Exit;
 
 use super::cluster::ClusterTarget;
 use super::submit::{has_moved, submit};
-use super::{add_secret_notes, read_request, stale_restarts};
+use super::{UpArgs, add_secret_notes, read_request, stale_restarts};
 use crate::images::{self, RefreshPolicy};
 use crate::{caller_env, config_sources, lost_data};
 
@@ -36,7 +36,7 @@ pub(super) async fn run(
     session: &CliSession,
     app: App,
     policy: RefreshPolicy,
-    force: bool,
+    args: &UpArgs,
 ) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let stale_builds = builds::stale(&app, data_dir);
@@ -51,7 +51,8 @@ pub(super) async fn run(
         let mut builds = builds::digests(&app)?;
         builds.retain(|name, _| stale_builds.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
-        request.apply = ApplyParams { builds, sources, force, ..request.apply };
+        let (force, skip_canary) = (args.force, args.skips_canary(&app));
+        request.apply = ApplyParams { builds, sources, force, skip_canary, ..request.apply };
         if let Some(cluster) = &cluster {
             cluster.relocate(&mut request)?;
         }

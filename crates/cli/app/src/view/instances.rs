@@ -86,7 +86,10 @@ fn build_table<'a>(
     let header = ["INSTANCE", "STATE", "AGE", "RESTARTS", "PID", "PORTS", "URL OR REASON"];
     let mut table = Table::new(header);
     for row in rows {
-        let note = match (&row.reason, &row.url) {
+        let role =
+            row.canary.then(|| "canary".to_owned()).or(row.run.map(|it| format!("run {it}")));
+        let reason = role.into_iter().chain(row.reason.clone()).reduce(|a, b| format!("{a}: {b}"));
+        let note = match (&reason, &row.url) {
             (Some(reason), _) if keeps_full_reason(row) => TableCell::untruncated(reason),
             (Some(reason), _) => reason.into(),
             (None, url) if row.ready && !row.published.is_empty() => {

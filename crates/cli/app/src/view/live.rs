@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use synod_cli_session::{rollout_text, rollout_tracker};
 use synod_correlate::printable;
 use synod_jobs::{AppState, AppStatus};
 use synod_term::{Canvas, Terminal, WindowSize};
@@ -126,9 +127,16 @@ impl LiveDisplay {
         }
         let app = AppRow::new(status, self.gateway_port, &self.public_listeners);
         let is_settled = status.is_settled() && status.state == AppState::Run;
-        let links = if is_settled { format_links(&app, &self.terminal) } else { Vec::new() };
-        let lines =
-            fit_to_window(&rows, &links, &self.terminal, WindowSize::from_terminal(&self.terminal));
+        let mut footer = if is_settled { format_links(&app, &self.terminal) } else { Vec::new() };
+        for service in status.services.iter().filter(|it| rollout_tracker::is_advancing(it)) {
+            footer.extend(rollout_text::report(service, &self.terminal));
+        }
+        let lines = fit_to_window(
+            &rows,
+            &footer,
+            &self.terminal,
+            WindowSize::from_terminal(&self.terminal),
+        );
         self.canvas.draw(&self.terminal, &lines);
     }
 

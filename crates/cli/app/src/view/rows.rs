@@ -8,13 +8,15 @@ use jiff::Timestamp;
 use serde::Serialize;
 use synod_agent::offline::RunningInstance;
 use synod_api::{DaemonHealth, RejectedObject};
+use synod_cli_session::rollout_text;
 use synod_correlate::printable;
 use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus, ValueVersion};
-use synod_placement::{Bindings, Desired, JobSummary, ServiceState};
+use synod_placement::{Bindings, Desired, JobSummary, RolloutPhase, ServiceState};
 use synod_routing::route_url;
 use synod_spec::Kind;
 
 use super::{gateway_addresses, remote_url_hint};
+use crate::task::describe_task;
 
 /// The running apps, services and instances.
 #[derive(Debug, Default, Serialize)]
@@ -91,6 +93,12 @@ pub(crate) struct InstanceRow {
     pub(crate) published: BTreeMap<String, Vec<SocketAddr>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) unenforced_limits: Vec<String>,
+    /// Whether the instance has the new version of an unfinished rollout.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) canary: bool,
+    /// The number of a task's scheduled or one-off run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) run: Option<u64>,
     /// Whether the instance has exited on request and its record is about to be removed.
     #[serde(skip)]
     pub(crate) is_gone: bool,
@@ -163,6 +171,10 @@ fn service_lines(service: &ServiceStatus) -> Vec<String> {
         let program = service.image.as_deref().unwrap_or("an artifact");
         facts.push(format!("runs {program} ({:.12})", digest.trim_start_matches("sha256:")));
     }
+    facts.extend(describe_task(service));
+    facts.extend(
+        service.autoscale.map(|it| format!("autoscales from {} to {} instances", it.min, it.max)),
+    );
     let has_pods = service.instances.iter().any(is_pod);
     for port in service.ports.iter().filter(|_| !has_pods) {
         facts.extend(
@@ -173,6 +185,8 @@ fn service_lines(service: &ServiceStatus) -> Vec<String> {
     let limits = service.unenforced_limits().into_iter().map(|text| format!("{name}: {text}"));
     let mut lines: Vec<String> =
         facts.into_iter().chain(limits).map(|line| printable(&line, false).to_string()).collect();
+    let rollout = service.rollout.iter().filter(|it| it.state.phase != RolloutPhase::Promoted);
+    lines.extend(rollout.map(|rollout| rollout_text::headline(service, rollout)));
     if !service.bindings.is_empty() {
         lines.extend(value_lines(service));
     }
@@ -254,6 +268,8 @@ impl InstanceRow {
             image: None,
             published: BTreeMap::new(),
             unenforced_limits: Vec::new(),
+            canary: false,
+            run: None,
             is_gone: false,
         }
     }
@@ -296,6 +312,8 @@ impl InstanceRow {
                 .iter()
                 .flat_map(|status| status.unenforced_limits.clone())
                 .collect(),
+            canary: service.rollout.iter().any(|it| it.canary_instances.contains(&instance.id)),
+            run: instance.run,
             is_gone: state == "exited" && instance.desired == Desired::Stop,
         }
     }

@@ -239,7 +239,7 @@ impl ConfigChange<'_> {
             }
             undo = self.command("rollback", &format!(" {previous_version}"));
         }
-        let changed = ChangedValue::Config { name, apps: &apps };
+        let changed = ChangedValue::Config { name, apps: &apps, release: *release };
         wait_for_rollout(context.session, &context.target, &args.wait, changed, &undo).await
     }
 
