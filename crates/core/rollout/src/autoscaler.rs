@@ -65,10 +65,10 @@ impl Autoscaler {
         let demand = self.demand(spec, &settings, load)?;
         self.previous = *load;
         let demand = self.smooth(demand)?;
-        let fit =
-            |it: &InstanceDemand| (it.instances.ceil() as u32).max(settings.min).min(settings.max);
-        if demand.instances > f64::from(count) * TOLERANCE && count < settings.max {
-            return Some((fit(&demand), demand.cause));
+        let fit = |instances: f64| (instances.ceil() as u32).max(settings.min).min(settings.max);
+        let required = fit(demand.instances / TOLERANCE);
+        if required > count {
+            return Some((required, demand.cause));
         }
         let window_ms = u64::try_from(settings.window.as_millis()).unwrap_or(u64::MAX);
         self.window.retain(|(at_ms, _)| now_ms - at_ms <= window_ms);
@@ -82,7 +82,15 @@ impl Autoscaler {
             return Some((count, peak.cause.clone()));
         }
         let window = format_duration(settings.window);
-        (fit(peak) < count).then(|| (fit(peak), format!("the peak in {window} was {}", peak.cause)))
+        let sufficient = fit(peak.instances);
+        (sufficient < count)
+            .then(|| (sufficient, format!("the peak in {window} was {}", peak.cause)))
+    }
+
+    /// Returns whether the recent samples all had their measurements.
+    #[must_use]
+    pub fn is_measuring(&self) -> bool {
+        self.samples.len() == SMOOTHING && self.samples.iter().all(|demand| demand.is_measured)
     }
 
     fn smooth(&mut self, demand: InstanceDemand) -> Option<InstanceDemand> {
@@ -141,8 +149,12 @@ impl Autoscaler {
         if is_steady && lag.min(before) > target && load.requests_per_second > 0.0 {
             self.throughput = Some(load.requests_per_second / f64::from(load.ready));
         }
-        let for_rate =
-            self.throughput.map_or(0.0, |each| load.requests_per_second / each * TOLERANCE);
+        let for_rate = match self.throughput {
+            Some(each) => load.requests_per_second / each * TOLERANCE,
+            // One instance less can cause only a small backlog.
+            None if load.requests_per_second > 0.0 => f64::from(count) - 1.0,
+            None => 0.0,
+        };
         let for_lag = lag as f64 / target as f64;
         // Instances that are still starting may be all that the backlog needs.
         let limit = if is_steady { f64::INFINITY } else { f64::from(count) };

@@ -127,6 +127,8 @@ impl RateEstimate {
     /// Computes Wilson's score interval, which also holds for rates near zero.
     fn new(hits: f64, total: u64) -> Self {
         let total = total as f64;
+        // A restarted daemon may have counted an error in trailers without its request.
+        let hits = hits.min(total);
         let value = hits / total.max(1.0);
         let center = (hits + Z * Z / 2.0) / (total + Z * Z);
         let radius = Z * (hits * (1.0 - value) + Z * Z / 4.0).sqrt() / (total + Z * Z);

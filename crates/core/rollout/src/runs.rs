@@ -10,6 +10,8 @@ use synod_spec::{RunOverlap, TaskSchedule};
 /// A clock that is set back by less repeats no run. After a larger correction the schedule follows
 /// the new time, because it could otherwise stop for years.
 const CLOCK_CORRECTION_MS: u64 = 3 * 3_600_000;
+/// A result stays this long even in a full history, so that `synod run` can read it.
+const RESULT_KEPT_MS: u64 = 10_000;
 
 /// Returns the task's runs with the occurrence that is due. Of several missed occurrences, only the
 /// last is run.
@@ -66,16 +68,16 @@ pub fn follow_instances(job: &Job, instances: &[ObservedInstance<'_>], now_ms: u
         run.end = match own {
             Some(own) if !own.is_exited() => None,
             None if run.instance.is_none() && run.should_run() => None,
-            _ => Some(run_end(run, own, now_ms)),
+            _ => Some(run_end(job, run, own, now_ms)),
         };
     }
     let history = job.spec.schedule.as_ref().map_or(TaskSchedule::DEFAULT_HISTORY, |it| it.history);
-    prune(&mut runs, history as usize);
+    prune(&mut runs, history as usize, now_ms);
     runs
 }
 
 /// `exited` is `None` if the run has no instance any more.
-fn run_end(run: &TaskRun, exited: Option<&ObservedInstance<'_>>, now_ms: u64) -> RunEnd {
+fn run_end(job: &Job, run: &TaskRun, exited: Option<&ObservedInstance<'_>>, now_ms: u64) -> RunEnd {
     let exit = exited.and_then(|observed| observed.status?.exit.as_ref());
     let was_stopped = exited.is_none_or(|observed| observed.instance.desired == Desired::Stop);
     let (outcome, reason) = match exit {
@@ -83,10 +85,12 @@ fn run_end(run: &TaskRun, exited: Option<&ObservedInstance<'_>>, now_ms: u64) ->
         Some(Exit { cause: ExitCause::ShimLost, .. }) | None => {
             (RunOutcome::Unknown, Some("its instance was lost, and may have done its work".into()))
         }
-        Some(exit) if exit.failure || was_stopped => {
-            (RunOutcome::Failed, Some(format!("it {}", exit.cause)))
+        Some(Exit { cause: ExitCause::Code(code), .. })
+            if job.spec.restart.ok_exit.contains(code) && !was_stopped =>
+        {
+            (RunOutcome::Succeeded, None)
         }
-        Some(_) => (RunOutcome::Succeeded, None),
+        Some(exit) => (RunOutcome::Failed, Some(format!("it {}", exit.cause))),
     };
     let exit_code = exit.and_then(|exit| match exit.cause {
         ExitCause::Code(code) => Some(code),
@@ -98,7 +102,7 @@ fn run_end(run: &TaskRun, exited: Option<&ObservedInstance<'_>>, now_ms: u64) ->
 
 /// Keeps the `history` runs that ended last. Skipped runs count separately, so that they displace
 /// no result. The newest run always stays, because it holds the count.
-fn prune(runs: &mut TaskRuns, history: usize) {
+fn prune(runs: &mut TaskRuns, history: usize, now_ms: u64) {
     let newest = runs.list.last().map(|run| run.number);
     for is_skipped in [false, true] {
         let ended = runs.list.iter().filter_map(|run| {
@@ -108,6 +112,7 @@ fn prune(runs: &mut TaskRuns, history: usize) {
         let mut oldest: Vec<_> = ended.collect();
         oldest.sort_unstable();
         oldest.truncate(oldest.len().saturating_sub(history));
+        oldest.retain(|(at_ms, _)| at_ms.abs_diff(now_ms) >= RESULT_KEPT_MS);
         runs.list.retain(|run| {
             Some(run.number) == newest || oldest.iter().all(|(_, number)| *number != run.number)
         });

@@ -7,6 +7,7 @@
 
 mod alerts;
 pub mod app_server;
+mod automation;
 mod components;
 pub mod console;
 pub mod data_plane;

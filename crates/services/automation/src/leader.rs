@@ -90,8 +90,8 @@ impl AutomationLeader<'_> {
         self.delete_old_progress(mirror).await?;
         for (stored, decision) in load.sample(self.automation, mirror).await {
             self.edit_job(stored, |job| {
-                job.spec.instances = decision.to;
-                job.scaling = Some(decision);
+                job.spec.instances = decision.as_ref().map_or(job.spec.instances, |it| it.to);
+                job.scaling = decision;
             })
             .await?;
         }

@@ -26,12 +26,13 @@ impl LoadTracker {
         Self { started: Instant::now(), previous: None, autoscalers: BTreeMap::new() }
     }
 
-    /// Takes a sample if one is due, and returns the jobs whose count changes.
+    /// Takes a sample if one is due, and returns the new decisions. `None` withdraws the report of
+    /// a missing measurement.
     pub(crate) async fn sample<'m>(
         &mut self,
         automation: &AutomationLoop,
         mirror: &'m JobsMirror,
-    ) -> Vec<(&'m Versioned<Job>, ScalingDecision)> {
+    ) -> Vec<(&'m Versioned<Job>, Option<ScalingDecision>)> {
         let is_scaled = |job: &Job| job.state == JobState::Run && job.spec.autoscale.is_some();
         let jobs: Vec<_> =
             mirror.readable_jobs().filter(|(_, job)| is_scaled(&job.value)).collect();
@@ -66,8 +67,14 @@ impl LoadTracker {
                     || scaling.as_ref().is_none_or(|last| last.reason != reason))
             {
                 let at_ms = (automation.options.now_ms)();
-                decisions
-                    .push((stored, ScalingDecision { from: spec.instances, to, reason, at_ms }));
+                decisions.push((
+                    stored,
+                    Some(ScalingDecision { from: spec.instances, to, reason, at_ms }),
+                ));
+            } else if autoscaler.is_measuring()
+                && scaling.as_ref().is_some_and(|it| it.from == it.to)
+            {
+                decisions.push((stored, None));
             }
             self.autoscalers.insert(name, autoscaler);
         }

@@ -29,7 +29,8 @@ impl Assignment {
     #[must_use]
     pub fn is_current(&self) -> bool {
         let observed = ObservedInstance { instance: &self.instance, status: None };
-        observed.is_current(&self.job) || self.is_rebuilding()
+        // No update replaces a run.
+        observed.is_current(&self.job) || self.is_rebuilding() || self.instance.run.is_some()
     }
 
     /// Whether the instance is a task that is being stopped only to run its next version. The
@@ -40,7 +41,6 @@ impl Assignment {
         let job = &self.job;
         job.spec.kind == Kind::Task
             && job.state == JobState::Run
-            && self.instance.run.is_none()
             && job.spec.has_slot(self.instance.slot)
             && self.instance.restart_nonce >= job.manual_restart_nonce
             && !self.is_current()

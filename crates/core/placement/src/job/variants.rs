@@ -89,9 +89,7 @@ impl Job {
     #[must_use]
     pub fn variant_for(&self, instance: &Instance) -> Option<Self> {
         if let Some(number) = instance.run {
-            // No update replaces a run, so its instance always counts as current.
-            let (version, restart_nonce) = (instance.version.clone(), instance.restart_nonce);
-            return Some(Self { version, restart_nonce, ..self.run_job(self.runs.get(number)?) });
+            return self.runs.get(number).map(|run| self.run_job(run));
         }
         (self.track(instance)? == RolloutTrack::Stable).then(|| self.stable_job())?
     }

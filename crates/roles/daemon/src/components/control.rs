@@ -41,8 +41,8 @@ use crate::gateway_credentials::{CredentialSource, CredentialSync};
 use crate::store_handle::StoreHandle;
 use crate::values::StoredValues;
 use crate::{
-    alerts, console, events, measurements, otlp_backend, pod_ports, slow_writes, telemetry_sink,
-    timeline,
+    alerts, automation, console, events, measurements, otlp_backend, pod_ports, slow_writes,
+    telemetry_sink, timeline,
 };
 
 pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents> {
@@ -134,6 +134,13 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         .peers
         .as_ref()
         .map(|peers| ClusterView::new(local.local_node(context, peers), pods));
+    let sources = automation::MeasurementSources {
+        cluster: cluster_view.clone(),
+        data_plane: Arc::clone(view),
+        usage: usage_reader.clone(),
+        subscriptions: subscriptions.clone(),
+    };
+    automation::start(node, deployer.clone(), sources, tasks);
     let console_deps = synod_console::ConsoleDeps {
         catalog: context.discovery.catalog(),
         cluster_view: cluster_view.clone(),

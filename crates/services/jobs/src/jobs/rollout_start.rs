@@ -73,6 +73,7 @@ impl JobChange<'_> {
         (job.restart_nonce, job.environment) = (stable.restart_nonce, stable.environment);
         (rollout.phase, rollout.weight) = (RolloutPhase::Reverted, BasisPoints::ZERO);
         rollout.halt_reason = None;
+        rollout.superseded.push(self.old.version_id());
         rollout.failure.get_or_insert_with(|| match &self.release.failed_service {
             Some(service) => format!("the rollout of {service} failed"),
             None => "the stable version was deployed again".to_owned(),
@@ -94,7 +95,9 @@ impl JobChange<'_> {
             follow_bindings(&mut stable.bindings, &self.old.bindings, &job.bindings, true);
             Some(Box::new(stable))
         });
-        let rollout = job.rollout.insert(self.new_rollout(policy));
+        let mut rollout = self.new_rollout(policy);
+        rollout.superseded.retain(|version| *version != job.version_id());
+        let rollout = job.rollout.insert(rollout);
         rollout.overwrote_files.then(|| {
             format!(
                 "service {name} has no `image` or `artifact`, so its rollout cannot be reverted, \
@@ -119,6 +122,7 @@ impl JobChange<'_> {
                 cannot_overlap || job.spec.stops_first(),
                 "its instances must stop before new ones start",
             ),
+            (old.spec.is_meshed() != job.spec.is_meshed(), "it enters or leaves the mesh"),
             (old.pinned_node() != job.pinned_node(), "it moves to other nodes"),
         ];
         reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))

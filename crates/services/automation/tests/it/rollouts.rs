@@ -1,0 +1,131 @@
+use synod_deploy::ConfigChange;
+use synod_placement::RolloutPhase::{Halted, Observing, Paused, Promoted, Reverted};
+use synod_releases::rollback::default_target;
+use synod_secrets::{SecretChange, SecretValue};
+use synod_spec::BasisPoints;
+
+use crate::world::{World, request};
+
+fn api(program: &str) -> String {
+    format!(
+        "[service.api]\nrun = '{program}'\nports.http = 'auto'\ninstances = 3\n\
+         env = {{ A = '${{config.main.a}}', KEY = '${{secret.key}}' }}\n\
+         update = {{ canary = ['20%', '50%'], hold = '5s', deadline = '15s', gate.errors = '1%' }}\n"
+    )
+}
+
+async fn faulty_world(services: &str) -> World {
+    let mut world = World::start(services).await;
+    world.faulty.push("api");
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn good_version_is_promoted_and_a_crashed_stable_instance_stays_stable() {
+    let mut world = World::start(&api("v1")).await;
+    let plan = world.apply(&api("v2")).await;
+    assert!(plan.to_string().contains("step 2: 50% of requests for 5s"), "{plan}");
+    assert_eq!(world.run_until("api", Observing).await.weight, BasisPoints(2_000));
+    assert!(world.apply(&api("v2")).await.is_empty());
+    world.crash = Some("v1");
+    assert_eq!(world.run_until("api", Promoted).await.id, plan.rollouts[0].id);
+    world.steps(10).await;
+    assert_eq!(world.starts, ["v2", "v1", "v2", "v2"]);
+    assert_eq!(world.running(), "v2 v2 v2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn revert_restores_the_release_but_keeps_data_and_tasks() {
+    let app = |n: u32| {
+        api(&format!("v{n}"))
+            + &format!(
+                "[service.web]\nrun = 'web{n}'\nneeds = ['api']\n[service.cache]\nrun = 'cache{n}'\n\
+                 [service.db]\nrun = 'db{n}'\ndata = 'db'\n[service.migrate]\nkind = 'task'\nrun = 'migrate{n}'"
+            )
+    };
+    let mut world = faulty_world(&app(1)).await;
+    world.apply(&app(2)).await;
+    assert!(world.run_until("api", Reverted).await.failure.unwrap().contains("allows 1% more"));
+    world.steps(5).await;
+    assert_eq!(world.running(), "cache1 db2 v1 v1 v1 web1");
+    world.starts.sort();
+    assert_eq!(world.starts, ["cache1", "cache2", "db2", "migrate2", "v2"]);
+    let releases = world.deployer.releases().list("shop").await.unwrap();
+    assert_eq!(releases[0].note.message, "the rollout of api failed; not reverted: db, migrate");
+    assert!(
+        default_target("shop", &releases).is_err(),
+        "a rollback must not deploy the failed version"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_config_is_restored_and_bad_secret_halts() {
+    let (mut world, note) = (faulty_world(&api("v1")).await, Default::default());
+    let change = ConfigChange::Set { profile: None, text: "a: 2".into() };
+    world.deployer.change_config("shop", "main", &change, None, &note).await.unwrap();
+    world.run_until("api", Reverted).await;
+    let config = world.deployer.configs().get("shop", "main", None).await.unwrap();
+    assert_eq!(config.content.parse().unwrap().lookup("a").unwrap(), "1");
+    let change = SecretChange::Set(SecretValue::new("wrong"));
+    world.deployer.change_secret("shop", "key", &change, &note).await.unwrap();
+    assert!(world.run_until("api", Halted).await.halt_reason.unwrap().starts_with("a secret"));
+    assert_eq!((world.starts.len(), world.running()), (2, "v1 v1 v1".into()));
+    world.faulty.clear();
+    assert_eq!(world.apply(&api("v1")).await.rollouts.len(), 1);
+    world.run_until("api", Promoted).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn newer_apply_supersedes_and_reverts_to_the_original() {
+    let mut world = World::start(&api("v1")).await;
+    world.apply(&api("v2")).await;
+    world.run_until("api", Observing).await;
+    world.apply(&api("broken")).await;
+    let failure = world.run_until("api", Reverted).await.failure.unwrap();
+    assert_eq!(failure, "the new version keeps failing: it exited with code 3");
+    assert_eq!(world.running(), "v1 v1 v1");
+    assert!(world.apply(&api("v1")).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn halts_instead_of_undoing_an_unrelated_release() {
+    let mut world = faulty_world(&api("v1")).await;
+    world.apply(&api("v2")).await;
+    world.apply(&(api("v2") + "[service.other]\nrun = 'other'")).await;
+    let reason = world.run_until("api", Halted).await.halt_reason.unwrap();
+    assert!(reason.contains("undo release 3") && reason.contains("rollback 1"), "{reason}");
+    assert_eq!(world.running(), "other v1 v1 v1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn halts_if_the_build_has_replaced_the_program() {
+    let manifest = api("v1") + "build = 'make'";
+    let (mut world, mut rebuilt) = (faulty_world(&manifest).await, request(&manifest));
+    rebuilt.params.builds.insert("api".into(), "new".into());
+    world.deployer.apply(&world.jobs, &rebuilt).await.unwrap();
+    assert!(world.run_until("api", Halted).await.halt_reason.unwrap().contains("`artifact`"));
+    assert!(world.jobs.restart("shop", None).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn blue_green_waits_for_an_operator_and_holds_back_dependents() {
+    let app = |n: u32| {
+        let web = api(&format!("web{n}")).replace("api", "web") + "needs = ['api']\n";
+        web + &api(&format!("v{n}"))
+            .replace("canary = ['20%', '50%']", "blue_green = true, promote = 'manual'")
+    };
+    let mut world = World::start(&app(1)).await;
+    world.apply(&app(2)).await;
+    assert_eq!(world.run_until("api", Paused).await.weight, BasisPoints::ZERO);
+    world.jobs.restart("shop", Some("api")).await.unwrap();
+    world.jobs.scale("shop", "web", 4, 0).await.unwrap();
+    world.steps(30).await;
+    assert_eq!(world.running(), "v1 v1 v1 v2 v2 v2 web1 web1 web1 web1");
+    world.jobs.promote_rollout("shop", "api", false).await.unwrap();
+    assert_eq!(world.run_until("api", Observing).await.weight, BasisPoints::ALL);
+    world.run_until("web", Observing).await;
+    world.jobs.abort_rollout("shop", "web").await.unwrap();
+    world.run_until("web", Reverted).await;
+    world.steps(15).await;
+    assert_eq!(world.running(), "v1 v1 v1 web1 web1 web1 web1");
+}
