@@ -252,7 +252,7 @@ async fn handle(
             });
         };
         outbound.state.attempts.hold_time = after;
-        Err(hold_cause)
+        Err(*hold_cause)
     });
     progress.check_length()?;
     let (response, lease) = result.map_err(|cause| {

@@ -154,7 +154,7 @@ impl<'a> OutboundRequest<'a> {
         route: &RouteMatch,
         waiter: &mut HoldWaiter<'_>,
     ) -> Result<(), ErrorCause> {
-        self.state.hold_cause = Some(error.cause.clone());
+        self.state.hold_cause = Some(Box::new(error.cause.clone()));
         let since = Instant::now();
         let should_retry = waiter.wait_for_retry(route.snapshot.generation, error.retry).await;
         self.state.hold_cause = None;

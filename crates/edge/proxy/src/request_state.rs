@@ -38,7 +38,7 @@ pub(crate) struct RequestState {
     /// Set if the caller or the target is in the mesh.
     pub(crate) mesh: Option<Box<MeshPass>>,
     /// The failure of the last attempt, while the request waits for a retry.
-    pub(crate) hold_cause: Option<ErrorCause>,
+    pub(crate) hold_cause: Option<Box<ErrorCause>>,
     /// Whether the request is for a stream without a deadline, whose response head may arrive only
     /// with the first message.
     pub(crate) may_idle: bool,

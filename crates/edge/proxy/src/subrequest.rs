@@ -106,7 +106,7 @@ impl Subrequest<'_> {
         };
         timeout(after, exchange).await.unwrap_or_else(|_| {
             let timeout = ErrorCause::Timeout { service: route.service().to_owned(), after };
-            Err(state.hold_cause.take().unwrap_or(timeout))
+            Err(state.hold_cause.take().map_or(timeout, |cause| *cause))
         })
     }
 
