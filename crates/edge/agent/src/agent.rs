@@ -74,6 +74,7 @@ struct InstanceTaskHandle {
     created_ms: u64,
     desired: watch::Sender<DesiredMode>,
     bindings: watch::Sender<Option<Bindings>>,
+    run_updates: watch::Sender<Option<Assignment>>,
 }
 
 /// The configuration of an [`Agent`].
@@ -360,6 +361,7 @@ impl Agent {
                 let key = (assignment.instance.app.clone(), assignment.instance.id.clone());
                 let service = assignment.job.spec.name.clone();
                 self.record_slot_paths(&assignment);
+                self.update_run(&key, &assignment);
                 self.assignments.insert(key.clone(), assignment);
                 self.delete_unneeded_data(&key.0, &service);
                 key
@@ -380,6 +382,16 @@ impl Agent {
             }
         };
         self.sync_instance(&key);
+    }
+
+    /// Sends a changed job to a run's task, which uses it unless the run has started.
+    fn update_run(&self, key: &InstanceKey, assignment: &Assignment) {
+        if assignment.instance.run.is_some()
+            && self.assignments.get(key).is_some_and(|old| old.job != assignment.job)
+            && let Some(task) = self.running.get(key)
+        {
+            task.run_updates.send_replace(Some(assignment.clone()));
+        }
     }
 
     fn on_finished(&mut self, key: &InstanceKey) {
@@ -447,9 +459,9 @@ impl Agent {
     }
 
     /// Returns the job's bindings if the instance is current. Those of another version of the job
-    /// may not suit its program.
+    /// may not suit its program. A run outlasts updates, so it keeps the values of its start.
     fn wanted_bindings(&self, key: &InstanceKey, created_ms: u64) -> Option<Bindings> {
-        let assignment = self.assignments.get(key)?;
+        let assignment = self.assignments.get(key).filter(|it| it.instance.run.is_none())?;
         let is_current = assignment.instance.created_ms == created_ms && assignment.is_current();
         is_current.then(|| assignment.job.bindings.clone())
     }
@@ -463,9 +475,11 @@ impl Agent {
     ) -> InstanceTask {
         let (desired, receiver) = watch::channel(desired);
         let (bindings, wanted) = watch::channel(self.wanted_bindings(key, created_ms));
-        self.running.insert(key.clone(), InstanceTaskHandle { created_ms, desired, bindings });
+        let (run_updates, updates) = watch::channel(None);
+        let handle = InstanceTaskHandle { created_ms, desired, bindings, run_updates };
+        self.running.insert(key.clone(), handle);
         let (app, id) = key;
-        InstanceTask::new(self.context.clone(), app, id, receiver, wanted, last_status)
+        InstanceTask::new(self.context.clone(), app, id, receiver, wanted, updates, last_status)
     }
 
     fn spawn(&self, key: InstanceKey, task: impl Future<Output = ()> + Send + 'static) {

@@ -15,7 +15,7 @@ use synod_base::Backoff;
 use synod_placement::Bindings;
 use synod_shim::protocol::ShimRequest;
 use synod_shim::{BlockingLink, InstanceDirectory, send_reload_signal};
-use synod_spec::{Reload, Service};
+use synod_spec::{FileSource, Reload, Service, TemplateSegment};
 use synod_sys::process::Process;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -76,7 +76,9 @@ impl Reloader {
         };
         loop {
             let bindings = wanted.borrow_and_update().clone();
-            let bindings = bindings.unwrap_or_else(|| record.bindings.clone());
+            let bindings = bindings
+                .filter(|wanted| !needs_restart(&self.service, &record.bindings, wanted))
+                .unwrap_or_else(|| record.bindings.clone());
             self.report_bindings(&record);
             // A newer change cancels this one at any step, as a crash would.
             tokio::select! {
@@ -205,4 +207,28 @@ impl Reloader {
         let request = ShimRequest::Notice { text };
         spawn_blocking(move || drop(BlockingLink::connect(&directory, Some(request))));
     }
+}
+
+/// Returns whether a secret has changed that `service` takes only at its start. That happens to a
+/// rollout's stable instances. They then keep all their values, because the store has dropped the
+/// old secret, and files are written only as a whole set.
+fn needs_restart(service: &Service, own: &Bindings, wanted: &Bindings) -> bool {
+    let variables = service.env.values().flat_map(|template| &template.segments);
+    let variables = variables.filter_map(|segment| match segment {
+        TemplateSegment::Secret { name, previous } => Some((name, *previous)),
+        _ => None,
+    });
+    let files = service.files.values().filter_map(|source| match source {
+        FileSource::Secret { name, previous } if service.reload == Reload::Roll => {
+            Some((name, *previous))
+        }
+        _ => None,
+    });
+    variables.chain(files).any(|(name, previous)| {
+        let version = |bindings: &Bindings| {
+            let binding = bindings.secrets.get(name)?;
+            if previous { binding.previous } else { Some(binding.version) }
+        };
+        version(own) != version(wanted)
+    })
 }

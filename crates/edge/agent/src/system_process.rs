@@ -200,6 +200,7 @@ impl SystemProcess {
             stop_signal: Signal::TERM.get(),
             stop_grace_ms: u64::try_from(STOP_GRACE.as_millis()).unwrap_or(u64::MAX),
             orphan_after_ms: None,
+            lease_expiry: None,
             credentials: None,
             open_input: false,
             is_service: false,

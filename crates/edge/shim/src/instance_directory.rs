@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use synod_placement::ExitCause;
-use synod_sys::file::{Durability, replace};
+use synod_sys::file::{Durability, replace, sync_directory};
 use synod_sys::process::{self, Process};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +112,12 @@ impl InstanceDirectory {
 
     pub fn write_assignment<T: Serialize>(&self, assignment: &T) -> io::Result<()> {
         self.write("assignment.json", assignment, Durability::Volatile)
+    }
+
+    /// Makes the assignment survive a power cut.
+    pub fn sync_assignment(&self) -> io::Result<()> {
+        fs::File::open(self.path.join("assignment.json"))?.sync_all()?;
+        self.path.ancestors().take(3).try_for_each(sync_directory)
     }
 
     pub fn assignment<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {

@@ -11,6 +11,7 @@
 //! - holds the lock on the instance's data directory, even if the program closes its descriptors;
 //! - serves the [`protocol`] on a socket and on the connection that it inherited;
 //! - stops the instance on request, with a signal and, after the grace period, with `SIGKILL`;
+//! - kills a singleton whose lease the agent has not renewed;
 //! - syncs an [`ExitRecord`] to the [`InstanceDirectory`], and exits.
 //!
 //! Restarts and probes are the agent's job, with one exception: if both the gateway and the daemon

@@ -8,6 +8,8 @@
 //! a default, and unknown fields are ignored. A new message, or a field that must not be ignored,
 //! requires a new version and is sent only to peers that support it.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::instance_directory::{ExitRecord, ProcessRecord};
@@ -37,6 +39,10 @@ pub enum ShimRequest {
     /// whose shims all support it, so it needs no new protocol version.
     Notice {
         text: String,
+    },
+    /// Sets the spec's `lease_expiry`. Sent only for singletons, whose shims all support it.
+    RenewLease {
+        expiry: Duration,
     },
     /// Sends the instance's process group a signal.
     Signal {

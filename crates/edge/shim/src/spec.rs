@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_container::ContainerSpec;
@@ -32,6 +33,9 @@ pub struct ShimSpec {
     pub stop_grace_ms: u64,
     /// The time without a daemon after which the instance is stopped; `None` for never.
     pub orphan_after_ms: Option<u64>,
+    /// The machine's uptime at which a singleton is killed, unless its lease is renewed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_expiry: Option<Duration>,
     /// The user to run as; `None` for the shim's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<CredentialsRecord>,

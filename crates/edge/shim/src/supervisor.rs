@@ -20,6 +20,7 @@ use synod_sys::process::{self, Descendant, Process};
 use synod_sys::reap::{self, ChildExit, ReapOutcome};
 use synod_sys::signal::{Signal, SignalPipe};
 use synod_sys::spawn::{self, ChildStdio, SpawnOptions};
+use synod_sys::uptime;
 use synod_sys::user::UserCredentials;
 
 use crate::background::background_notice;
@@ -55,7 +56,12 @@ const CGROUP_REMOVE_TIMEOUT: Duration = Duration::from_millis(100);
 /// The maximum age of an OOM kill that is attributed to this instance, if only a machine-wide count
 /// is available.
 const OOM_WINDOW: Duration = Duration::from_secs(30);
+/// The longest time between checks of a singleton's lease. Timers pause while the machine is
+/// suspended, but the lease does not.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+const LEASE_EXPIRED: &str =
+    "the singleton's lease expired while its node had no contact with the servers";
 /// The log notice for an instance that did not exit in time.
 const KILLED_NOTICE: &str = "killed because it had not exited by the end of its grace period; increase `stop.grace`, or \
      choose another `stop.signal`";
@@ -341,6 +347,7 @@ impl ShimSupervisor {
                     self.log.notice(now_us(), &text);
                 }
             }
+            ShimRequest::RenewLease { expiry } => self.spec.lease_expiry = Some(expiry),
             ShimRequest::Signal { signal } => {
                 if let (Some(main), Some(signal)) = (self.main, Signal::new(signal)) {
                     let _ = process::signal_group(main.pid, signal);
@@ -533,7 +540,9 @@ impl ShimSupervisor {
         let orphan_at = self.orphan_at();
         let reset_at = self.main.and(self.oom_kills.next_reset());
         let flush_at = self.log.next_flush();
-        [self.kill_at, self.signal_at, orphan_at, self.write_exit_at, reset_at, flush_at]
+        let lease_at =
+            self.lease_remaining().map(|time| Instant::now() + time.min(LEASE_CHECK_INTERVAL));
+        [self.kill_at, self.signal_at, orphan_at, self.write_exit_at, reset_at, flush_at, lease_at]
             .into_iter()
             .flatten()
             .min()
@@ -550,7 +559,19 @@ impl ShimSupervisor {
         }
     }
 
+    fn lease_remaining(&self) -> Option<Duration> {
+        let expiry = self.spec.lease_expiry.filter(|_| !self.childless)?;
+        Some(expiry.saturating_sub(uptime::now()))
+    }
+
     fn run_timers(&mut self, now: Instant) {
+        if self.lease_remaining() == Some(Duration::ZERO) {
+            (self.spec.lease_expiry, self.kill_logged) = (None, true);
+            self.request_stop(StopReason::Probe(LEASE_EXPIRED.to_owned()), Some(Duration::ZERO));
+            // Kill first, because writing the log may block.
+            self.kill_all();
+            self.log.notice(now_us(), &format!("killed because {LEASE_EXPIRED}"));
+        }
         if self.orphan_at().is_some_and(|deadline| deadline <= now) {
             self.request_stop(StopReason::Requested, None);
         }

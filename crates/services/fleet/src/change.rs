@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use synod_nodes::{NodeRecord, Scheduling};
 
-use crate::{FleetError, NodeSummary};
+use crate::state::FleetState;
+use crate::{FleetError, NodeInstance, NodeSummary};
 
 const LABELS_MAX: usize = 64;
 const LABEL_BYTES_MAX: usize = 63;
@@ -63,14 +64,25 @@ fn check_no_data(node: &NodeSummary) -> Result<(), FleetError> {
     Err(FleetError::HasData { node: node.record.name.clone(), slots })
 }
 
-/// Fails if removing the node would abandon data or stop running instances.
-pub(crate) fn check_removal(node: &NodeSummary) -> Result<(), FleetError> {
+/// Fails if removing the node would abandon data, stop running instances, or replace a singleton
+/// whose lease may not have expired yet.
+pub(crate) fn check_removal(node: &NodeSummary, state: &FleetState) -> Result<(), FleetError> {
     check_no_data(node)?;
-    if !node.live || node.instances.is_empty() {
+    let is_moving_singleton = |it: &NodeInstance| {
+        !it.stays && state.job(&it.app, &it.service).is_some_and(|job| job.spec.singleton)
+    };
+    let blockers = node.instances.iter().filter(|it| node.live || is_moving_singleton(it));
+    let instances: Vec<_> = blockers.map(|it| format!("{}/{}", it.app, it.id)).collect();
+    if instances.is_empty() {
         return Ok(());
     }
-    let instances = node.instances.iter().map(|it| format!("{}/{}", it.app, it.id)).collect();
-    Err(FleetError::HasInstances { node: node.record.name.clone(), instances })
+    let name = &node.record.name;
+    let effect = if node.live { "to stop them now" } else { "if the machine is off" };
+    let mut remedy = format!("run `synod node drain {name}` first, or pass --force {effect}");
+    if node.instances.iter().any(is_moving_singleton) {
+        remedy.push_str("; with --force, a singleton can overlap with its replacement");
+    }
+    Err(FleetError::HasInstances { node: name.clone(), instances, remedy })
 }
 
 #[cfg(test)]

@@ -20,11 +20,8 @@ pub enum FleetError {
         slots.join(", ")
     )]
     HasData { node: String, slots: Vec<String> },
-    #[error(
-        "node {node} runs {}; run `synod node drain {node}` first, or pass --force to stop them now",
-        instances.join(", ")
-    )]
-    HasInstances { node: String, instances: Vec<String> },
+    #[error("node {node} runs {}; {remedy}", instances.join(", "))]
+    HasInstances { node: String, instances: Vec<String>, remedy: String },
     #[error("label {key:?} is invalid: {reason}")]
     InvalidLabel { key: String, reason: &'static str },
     #[error("{0} is the only live server; add another one first")]

@@ -52,7 +52,7 @@ impl Fleet {
     ) -> Result<NodeSummary> {
         let (node, unchanged) = self.read_node(name).await?;
         if !force {
-            check_removal(&node)?;
+            check_removal(&node, &self.state().await?)?;
         }
         // The member goes first, because the store may refuse, and a retry needs the record.
         remove_member(&node.record, cluster).await?;

@@ -91,15 +91,16 @@ impl NodeGrants {
             || self.read(KeyRange::prefix(prefix)).await.is_ok_and(|all| all.iter().any(is_own))
     }
 
-    /// Returns the jobs that have an instance on `node`. An assignment of the last moments may be
-    /// missing, so the node must retry after a refusal.
+    /// Returns the jobs that have an instance on `node`, and their stable versions. An assignment
+    /// of the last moments may be missing, so the node must retry after a refusal.
     pub async fn jobs(&self, node: &str) -> Result<Vec<Job>, Error> {
         let all = list(&*self.store, SYNOD, &[KeyRange::prefix(keys::JOBS)]).await?;
         let owners = self.owners.read();
         let own = owners.values().filter(|owner| owner.node == node);
         let own: BTreeSet<_> = own.map(|owner| keys::job(&owner.app, &owner.service)).collect();
         let jobs = all.kvs.iter().filter(|kv| own.contains(&kv.key.to_text_lossy()));
-        Ok(jobs.filter_map(|kv| keys::decode(kv).ok()).collect())
+        let jobs = jobs.filter_map(|kv| keys::decode::<Job>(kv).ok());
+        Ok(jobs.flat_map(|job| job.stable_job().into_iter().chain([job])).collect())
     }
 
     async fn read(&self, range: KeyRange) -> Result<Vec<InstanceOwner>, Error> {

@@ -6,16 +6,19 @@ use serde_json::Value;
 use synod_controller::{FIRST_FORMAT, encode, list};
 use synod_store::{DeleteRange, KeyRange, LeaseChange, Op, Put, SYNOD, Store, Txn};
 
-/// The key prefixes of the records that name a node, and the JSON pointer of the name.
-const NODE_FIELDS: [(&str, &str); 3] =
-    [("jobs/", "/surroundings/node"), ("instances/", "/node"), ("registry/", "/node")];
+/// The key prefixes of the records that name a node, and the JSON pointers of the name.
+const NODE_FIELDS: [(&str, &[&str]); 3] = [
+    ("jobs/", &["/surroundings/node", "/stable/surroundings/node"]),
+    ("instances/", &["/node"]),
+    ("registry/", &["/node"]),
+];
 const CONCURRENT_WRITES: usize = 32;
 
 pub(crate) async fn rename_node(store: &dyn Store, old: &str, new: &str) -> Result<()> {
     let mut puts = Vec::new();
-    for (prefix, pointer) in NODE_FIELDS {
+    for (prefix, pointers) in NODE_FIELDS {
         for kv in list(store, SYNOD, &[KeyRange::prefix(prefix)]).await?.kvs {
-            if let Some(value) = renamed(&kv.value, pointer, old, new) {
+            if let Some(value) = renamed(&kv.value, pointers, old, new) {
                 puts.push(Put {
                     lease: LeaseChange::Keep,
                     ..Put::new(SYNOD, kv.key.clone(), value)
@@ -41,14 +44,19 @@ pub(crate) async fn rename_node(store: &dyn Store, old: &str, new: &str) -> Resu
 }
 
 /// Returns the record with the new name and in its old format, if it has the old name.
-fn renamed(bytes: &[u8], pointer: &str, old: &str, new: &str) -> Option<Vec<u8>> {
+fn renamed(bytes: &[u8], pointers: &[&str], old: &str, new: &str) -> Option<Vec<u8>> {
     let mut json: Value = serde_json::from_slice(bytes).ok()?;
     let (format, record) = match json.get("format").and_then(Value::as_u64) {
         Some(format) => (u32::try_from(format).ok()?, json.get_mut("value")?),
         None => (FIRST_FORMAT, &mut json),
     };
-    *record.pointer_mut(pointer).filter(|name| *name == old)? = new.into();
-    encode(format, &*record).ok()
+    let mut has_changed = false;
+    for pointer in pointers {
+        if let Some(name) = record.pointer_mut(pointer).filter(|name| *name == old) {
+            (*name, has_changed) = (new.into(), true);
+        }
+    }
+    has_changed.then(|| encode(format, &*record).ok())?
 }
 
 #[cfg(test)]
@@ -57,7 +65,7 @@ mod tests {
 
     #[test]
     fn renames_only_node_field_in_any_format() {
-        let rename = |text: &str| renamed(text.as_bytes(), "/node", "local", "s1");
+        let rename = |text: &str| renamed(text.as_bytes(), &["/node"], "local", "s1");
         let (old, new) = (
             r#"{"env":{"node":"local"},"node":"local"}"#,
             r#"{"env":{"node":"local"},"node":"s1"}"#,

@@ -5,6 +5,7 @@ mod data;
 mod launch;
 mod program;
 mod restart;
+mod singleton;
 mod values;
 
 use std::collections::BTreeMap;
@@ -106,6 +107,10 @@ pub(crate) struct InstanceTask {
     was_ready: watch::Sender<bool>,
     reload_status: watch::Sender<ReloadStatus>,
     restart: restart::RestartInputs,
+    /// The uptime at which a singleton's first lease expires.
+    lease_expiry: Option<Duration>,
+    /// The newest assignment of a run.
+    run_updates: watch::Receiver<Option<Assignment>>,
 }
 
 /// The reason `monitor` returned.
@@ -130,6 +135,7 @@ impl InstanceTask {
         id: &str,
         desired: watch::Receiver<DesiredMode>,
         wanted_bindings: watch::Receiver<Option<Bindings>>,
+        run_updates: watch::Receiver<Option<Assignment>>,
         previous: Option<InstanceStatus>,
     ) -> Self {
         let initial = InstanceStatus {
@@ -169,6 +175,8 @@ impl InstanceTask {
             was_ready: watch::Sender::default(),
             reload_status: watch::Sender::default(),
             restart: restart::RestartInputs::default(),
+            lease_expiry: None,
+            run_updates,
         }
     }
 
@@ -193,8 +201,8 @@ impl InstanceTask {
     }
 
     /// Starts a new instance and drives it until it exits.
-    pub(crate) async fn run_new(mut self, assignment: Assignment) {
-        match self.launch(&assignment).await {
+    pub(crate) async fn run_new(mut self, mut assignment: Assignment) {
+        match self.launch(&mut assignment).await {
             Ok((link, status, record)) => {
                 if assignment.instance.restarts > 0 {
                     self.status.files_unchanged = files_unchanged(&assignment).await;

@@ -23,6 +23,10 @@ impl QuorumCheck {
         Self { store, failed_at: Mutex::default() }
     }
 
+    pub(super) fn store(&self) -> &dyn Store {
+        &*self.store
+    }
+
     pub(super) async fn is_cut_off(&self) -> bool {
         let mut failed_at = self.failed_at.lock().await;
         if failed_at.is_none_or(|at| at.elapsed() >= RECHECK_INTERVAL) {

@@ -5,21 +5,25 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use synod_shim::MARK_VARIABLE;
-use synod_spec::{Service, Template, TemplateSegment, opentelemetry};
+use synod_spec::{
+    FENCING_TOKEN_VARIABLE, RUN_VARIABLE, Service, Template, TemplateSegment, opentelemetry,
+};
 
 use crate::container::is_meshed_sandbox;
 use crate::values::FILES_VARIABLE;
 
 /// Variables that identify an instance. They are never inherited, even if `synod up` runs in
 /// another instance's shell.
-const IDENTITY_VARIABLES: [&str; 7] = [
+const IDENTITY_VARIABLES: [&str; 9] = [
     "SYNOD_APP",
     "SYNOD_DATA",
     "SYNOD_INSTANCE",
     "SYNOD_SERVICE",
     "SYNOD_SLOT",
+    FENCING_TOKEN_VARIABLE,
     FILES_VARIABLE,
     MARK_VARIABLE,
+    RUN_VARIABLE,
 ];
 
 /// Variables for the app API. A manifest may override them, but they are not inherited, because a

@@ -11,7 +11,7 @@ use synod_logs::slot_directory;
 use synod_placement::{Exit, ExitCause};
 use synod_shim::protocol::ShimStatus;
 use synod_shim::{MARK_VARIABLE, ShimLink, ShimSpec};
-use synod_spec::{Kind, Port, Service};
+use synod_spec::{FENCING_TOKEN_VARIABLE, Kind, Port, RUN_VARIABLE, Service};
 use synod_sys::clock::now_ms;
 use synod_sys::directory_lock::DirectoryLock;
 use synod_sys::limit::initial_open_files;
@@ -55,10 +55,21 @@ impl InstanceTask {
     /// Starts the instance. If it does not start, returns the exit to report.
     pub(super) async fn launch(
         &mut self,
-        assignment: &Assignment,
+        assignment: &mut Assignment,
     ) -> Result<LaunchedInstance, Exit> {
-        let launched = self.try_launch(assignment).await;
-        launched.map_err(|error| start_failed_exit(&error))?.ok_or_else(cancelled_exit)
+        loop {
+            let launched = self.try_launch(assignment).await;
+            if let Some(launched) = launched.map_err(|error| start_failed_exit(&error))? {
+                return Ok(launched);
+            }
+            // No update replaces a run, and the old version's program and values may be gone.
+            let update = self.run_updates.borrow_and_update().clone();
+            let is_wanted = *self.desired.borrow() < DesiredMode::Finish;
+            *assignment = update.filter(|_| is_wanted).ok_or_else(cancelled_exit)?;
+            (self.restart, self.token, self.network) = Default::default();
+            self.volume_locks.clear();
+            self.join_network(assignment);
+        }
     }
 
     /// Returns `None` if the start is cancelled.
@@ -119,6 +130,8 @@ impl InstanceTask {
         else {
             return Ok(None);
         };
+        let Some(()) = self.acquire_lease(service).await else { return Ok(None) };
+        environment.extend(number_variables(assignment));
         self.write_values(files.clone(), values).map_err(InstanceStartError::Values)?;
         if let Some(files) = files.as_ref().filter(|_| !service.files.is_empty()) {
             let path = files.files_in_instance().display().to_string();
@@ -175,6 +188,7 @@ impl InstanceTask {
             stop_signal: signal.get(),
             stop_grace_ms: millis(service.stop.grace),
             orphan_after_ms: assignment.app.orphan_after_ms,
+            lease_expiry: self.lease_expiry,
             credentials: resolved.credentials().cloned().map(Into::into),
             // Some programs exit when stdin closes, such as watchers and servers with a prompt.
             open_input: service.kind == Kind::Service && !service.close_stdin,
@@ -301,6 +315,10 @@ impl InstanceTask {
         let written = self.write_records(prepared);
         let mut spec = self.shim_spec(assignment, resolved, prepared)?;
         written.map_err(InstanceStartError::Shim)?;
+        if assignment.instance.run.is_some() {
+            // Until its status is stored, only this record prevents a second start after a reboot.
+            self.directory.sync_assignment().map_err(InstanceStartError::Shim)?;
+        }
         let flushed = self.network.as_ref().map_or(Ok(()), NetworkMember::flush);
         flushed.map_err(InstanceStartError::NetworkTable)?;
         values.secret_texts().fill(&mut spec.environment);
@@ -327,9 +345,13 @@ impl InstanceTask {
         if values.is_empty() { Ok(()) } else { self.directory.write_references(&values) }
     }
 
-    /// Waits until the instance should no longer start.
+    /// Waits until the instance should no longer start, or the job of a run has changed.
     pub(super) async fn start_cancelled(&mut self) {
-        self.wait_for_mode(DesiredMode::Finish).await;
+        let mut run_updates = self.run_updates.clone();
+        tokio::select! {
+            () = self.wait_for_mode(DesiredMode::Finish) => {}
+            Ok(()) = run_updates.changed() => {}
+        }
     }
 
     pub(super) async fn wait_for_mode(&mut self, mode: DesiredMode) {
@@ -338,6 +360,14 @@ impl InstanceTask {
             pending::<()>().await;
         }
     }
+}
+
+/// Returns the variables with a run's number and a singleton's fencing token.
+fn number_variables(assignment: &Assignment) -> impl Iterator<Item = (String, String)> {
+    let token = assignment.job.spec.singleton.then(|| assignment.instance.serial());
+    [(FENCING_TOKEN_VARIABLE, token), (RUN_VARIABLE, assignment.instance.run)]
+        .into_iter()
+        .filter_map(|(name, number)| Some((name.to_owned(), number?.to_string())))
 }
 
 /// Finds the executable and checks that the instance's user can reach it.

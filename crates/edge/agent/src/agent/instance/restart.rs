@@ -48,7 +48,11 @@ impl InstanceTask {
     ) {
         let exit = loop {
             let (link, status, record) = launched;
-            let exit = self.run(link, status, &record, &mut entry, previous).await;
+            let renewals = self.keep_lease(&record.service);
+            let exit = tokio::select! {
+                exit = self.run(link, status, &record, &mut entry, previous) => exit,
+                never = renewals => match never {},
+            };
             let (stop_requested, exit) = (exit.stop_requested, self.classify_exit(&record, exit));
             if stop_requested {
                 break exit;
@@ -69,7 +73,7 @@ impl InstanceTask {
         record: &AssignmentRecord,
         mut exit: Exit,
     ) -> Result<LaunchedInstance, Exit> {
-        while let Some(assignment) = self.wait_for_restart(&exit).await {
+        while let Some(mut assignment) = self.wait_for_restart(&exit).await {
             let (instance, cause) = (&self.id, &exit.cause);
             tracing::warn!("{instance} {cause}; restarting it here, since no server has a quorum");
             self.kill_orphans(&record.processes).await;
@@ -78,7 +82,7 @@ impl InstanceTask {
             self.volume_locks.clear();
             (self.token, self.status.started_ms) = (None, None);
             self.restart.ports = Some(record.ports.clone());
-            match self.launch(&assignment).await {
+            match self.launch(&mut assignment).await {
                 Ok(launched) => return Ok(launched),
                 Err(failed) => exit = failed,
             }

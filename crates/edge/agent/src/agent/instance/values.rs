@@ -45,7 +45,7 @@ impl InstanceTask {
     }
 
     /// Reports a failed fetch, and backs off. Returns `None` if the start is cancelled.
-    async fn wait_to_retry(&mut self, reason: &str, delay: &mut Duration) -> Option<()> {
+    pub(super) async fn wait_to_retry(&mut self, reason: &str, delay: &mut Duration) -> Option<()> {
         self.status.reason = Some(one_line(&format!("waiting to start: {reason}")));
         self.report_status();
         tokio::select! {
