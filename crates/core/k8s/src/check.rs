@@ -11,7 +11,8 @@ use synod_spec::{
 };
 
 use crate::shape::{
-    addressed_routes, is_label, public_service, uses_gateway, uses_slot, workload_kind,
+    addressed_routes, is_label, public_service, scales_by_requests, uses_gateway, uses_slot,
+    workload_kind,
 };
 use crate::{ObjectKind, names};
 
@@ -42,6 +43,11 @@ impl fmt::Display for Unsupported {
 #[must_use]
 pub fn check(app: &App) -> Vec<Unsupported> {
     let mut found = check_services(app);
+    for service in app.services.values() {
+        let mut checker = ServiceChecker { app, service, found };
+        checker.check_automation();
+        found = checker.found;
+    }
     found.extend(check_names(app));
     for route in app.routes.values() {
         if let RouteAction::Tcp { port } = route.action
@@ -121,6 +127,7 @@ impl ServiceChecker<'_> {
             restart,
             stop: Stop { signal, grace: _ },
             update_order,
+            update_parallel,
             container,
             artifact,
             external,
@@ -145,11 +152,11 @@ impl ServiceChecker<'_> {
             merge_otel_env: _,
             resilience: _,
             place: _,
-            update_parallel: _,
-            rollout: _,
-            autoscale: _,
             schedule: _,
             singleton: _,
+            // `check_automation` handles these.
+            rollout: _,
+            autoscale: _,
         } = self.service;
         if external.is_some() {
             let remedy =
@@ -193,12 +200,7 @@ impl ServiceChecker<'_> {
         let remedy =
             "Kubernetes sends the image's signal; set STOPSIGNAL in the Dockerfile instead";
         self.refuse_if(signal != "TERM" && !image.inherits_stop_signal, "stop.signal", remedy);
-        self.refuse_if(
-            *update_order == Some(UpdateOrder::StartFirst)
-                && workload_kind(self.service) == ObjectKind::StatefulSet,
-            "update.order",
-            "a StatefulSet stops a Pod before it starts the new one; remove the key",
-        );
+        self.check_update(*update_order, *update_parallel);
         self.refuse_if(
             pids.is_some(),
             "resources.pids",
@@ -207,6 +209,31 @@ impl ServiceChecker<'_> {
         self.check_restart(restart);
         self.check_container(container);
         self.check_storage();
+    }
+
+    fn check_update(&mut self, order: Option<UpdateOrder>, parallel: Option<u32>) {
+        if workload_kind(self.service) == ObjectKind::StatefulSet {
+            let remedy = "a StatefulSet stops a Pod before it starts the new one; remove the key";
+            self.refuse_if(order == Some(UpdateOrder::StartFirst), "update.order", remedy);
+            let remedy = "a StatefulSet replaces one Pod at a time; remove the key";
+            self.refuse_if(parallel > Some(1), "update.parallel", remedy);
+        }
+    }
+
+    /// An export omits these keys for another reason.
+    fn check_automation(&mut self) {
+        let (service, is_meshed) = (self.service, self.app.mesh.is_some());
+        if let Some(policy) = &service.rollout {
+            let key = if policy.is_blue_green() { "update.blue_green" } else { "update.canary" };
+            let remedy = "calls in a mesh bypass the gateways, which divide the requests; remove \
+                          the key or `mesh`";
+            self.refuse_if(is_meshed, key, remedy);
+            let remedy = "only a Deployment can run two versions; remove the key, or the \
+                          service's volumes and ${instance.slot}";
+            self.refuse_if(workload_kind(service) != ObjectKind::Deployment, key, remedy);
+        }
+        let remedy = "calls in a mesh bypass the gateways, which count the requests; use `cpu`";
+        self.refuse_if(is_meshed && scales_by_requests(service), "instances.requests", remedy);
     }
 
     fn check_restart(&mut self, restart: &Restart) {

@@ -1,5 +1,6 @@
 //! Exports an app as objects that run without Synod.
 
+mod automation;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,11 @@ pub fn export(app: &App, options: &ExportOptions) -> Result<ExportedApp, RenderE
             omit("user", NumericUser::REMEDY);
         }
         secret_keys.extend(used_secret_keys(&service));
-        for object in render(app, &service, &values, &options.cluster, RenderMode::Export)? {
+        let mut rendered = render(app, &service, &values, &options.cluster, RenderMode::Export)?;
+        let autoscaler = rendered
+            .last_mut()
+            .and_then(|workload| automation::export(&service, workload, &mut omit));
+        for object in rendered.into_iter().chain(autoscaler) {
             // Services that share a volume have the same claim.
             if !objects.contains(&object) {
                 objects.push(object);

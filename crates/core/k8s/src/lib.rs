@@ -7,6 +7,7 @@ mod kind;
 mod mesh;
 mod mesh_provider;
 pub mod names;
+mod part;
 mod problems;
 mod render;
 mod shape;
@@ -17,6 +18,7 @@ pub use installation::{INSTALLATION_KEY, Installation};
 pub use kind::ObjectKind;
 pub use mesh::render_mesh;
 pub use mesh_provider::MeshProvider;
+pub use part::ServicePart;
 pub use problems::{PodProblem, PodProblems, ProblemFinder};
 pub use render::{
     RenderError, SecretValue, ServiceValues, render_routes, render_service, service_environment,

@@ -27,6 +27,10 @@ pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub const COMPONENT_LABEL: &str = "synod/component";
 pub const APP_LABEL: &str = "synod/app";
 pub const SERVICE_LABEL: &str = "synod/service";
+/// Marks the objects of a canary or a run; see [`ServicePart`](crate::ServicePart).
+pub const PART_LABEL: &str = "synod/part";
+/// The annotation with a singleton's token, and the scheduling gate that its Pod has until then.
+pub const FENCING_TOKEN: &str = "synod/fencing-token";
 /// A JSON object with the number of each of a Pod's ports, by name.
 pub const PORTS_ANNOTATION: &str = "synod/ports";
 /// The name of the container in an app's Pod.

@@ -113,6 +113,8 @@ fn state(pod: &Value, warnings: &[&Warning]) -> Option<(String, String)> {
     };
     if condition("Ready", "True").is_some()
         || status["phase"] == "Succeeded"
+        // The Pod of a failed run stays only for its log.
+        || status["phase"] == "Failed" && pod["metadata"]["labels"][names::PART_LABEL].is_string()
         || pod["metadata"]["deletionTimestamp"].is_string()
     {
         return None;

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use synod_document::ConfigContent;
 use synod_spec::{App, Container, Service};
 
-use crate::shape::service_account;
-use crate::{Installation, MeshProvider, ObjectKind, names};
+use crate::shape::{service_account, short_hash, workload_kind};
+use crate::{Installation, MeshProvider, ObjectKind, ServicePart, names};
 
 pub use environment::service_environment;
 pub use network::{render_routes, service_urls};
@@ -32,6 +32,7 @@ pub struct ServiceValues {
     pub token: String,
     /// Determines the name of a task's Job, so a new revision runs the task again.
     pub revision: String,
+    pub part: ServicePart,
 }
 
 #[derive(Clone, Default)]
@@ -84,10 +85,13 @@ pub(crate) fn render(
     let storage = renderer.storage(&sources);
     let template = renderer.pod_template(&sources, &storage)?;
     objects.extend(renderer.discovery_config_map());
-    objects.extend(renderer.services());
-    let account = renderer.account();
-    objects
-        .extend(account.map(|name| renderer.object(ObjectKind::ServiceAccount, &name, json!({}))));
+    if values.part == ServicePart::Main {
+        objects.extend(renderer.services());
+        let account = renderer.account();
+        objects.extend(
+            account.map(|name| renderer.object(ObjectKind::ServiceAccount, &name, json!({}))),
+        );
+    }
     objects.extend(storage.claims);
     objects.push(renderer.workload(template, storage.claim_templates));
     objects.iter_mut().for_each(remove_unset);
@@ -106,7 +110,33 @@ struct ServiceRenderer<'a> {
 impl ServiceRenderer<'_> {
     /// Returns the labels of the objects, which also select the Pods.
     fn labels(&self) -> Value {
-        labels(self.mode, &self.app.name, Some(&self.service.name))
+        let mut labels = labels(self.mode, &self.app.name, Some(&self.service.name));
+        if let Some(part) = self.values.part.label() {
+            labels[names::PART_LABEL] = part.into();
+        }
+        if self.values.part == ServicePart::Canary {
+            // The selectors of the main workload and of the Services must not match these Pods.
+            labels["app.kubernetes.io/name"] = self.name().into();
+        }
+        labels
+    }
+
+    /// Returns the name of the workload, which also starts the names of its values.
+    fn name(&self) -> String {
+        let name = &self.service.name;
+        match self.values.part {
+            ServicePart::Main => name.clone(),
+            ServicePart::Canary => format!("{name}-canary"),
+            ServicePart::Run(number) => {
+                format!("{name:.47}-{}", short_hash(&[&self.app.name, name, &number.to_string()]))
+            }
+        }
+    }
+
+    fn has_fencing_token(&self) -> bool {
+        self.service.singleton
+            && self.mode == RenderMode::Managed
+            && workload_kind(self.service) == ObjectKind::StatefulSet
     }
 
     fn object(&self, kind: ObjectKind, name: &str, body: Value) -> Value {
@@ -123,7 +153,7 @@ impl ServiceRenderer<'_> {
     }
 
     fn suffixed(&self, suffix: &str) -> String {
-        format!("{}-{suffix}", self.service.name)
+        format!("{}-{suffix}", self.name())
     }
 
     fn error(&self, key: &'static str, problem: impl Into<String>) -> RenderError {

@@ -17,7 +17,7 @@ pub fn workload_kind(service: &Service) -> ObjectKind {
         ObjectKind::Job
     } else if service.place.per_node {
         ObjectKind::DaemonSet
-    } else if service.has_local_data() || uses_slot(service) {
+    } else if service.has_local_data() || uses_slot(service) || service.singleton {
         ObjectKind::StatefulSet
     } else {
         ObjectKind::Deployment
@@ -30,15 +30,22 @@ pub fn port_numbers(service: &Service) -> BTreeMap<String, u16> {
     service.ports.iter().map(|port| (port.name.clone(), service.static_port(port))).collect()
 }
 
-/// Returns whether other services call the port through the gateways, which apply its policies and
-/// its routes with `for`. A gateway would hide the caller from a mesh.
+/// Returns whether other services call the port through the gateways, which apply its policies, its
+/// routes with `for` and the weights of its rollouts, and count its requests.
+/// A gateway would hide the caller from a mesh.
 #[must_use]
 pub fn uses_gateway(app: &App, service: &Service, port: &Port) -> bool {
     let mut attached = app.routes.values().filter_map(|route| route.attached_to.as_ref());
     app.mesh.is_none()
         && port.protocol != Protocol::Tcp
         && (service.resilience != Resilience::default()
+            || service.rollout.is_some()
+            || scales_by_requests(service)
             || attached.any(|to| to.service == service.name && to.port == port.name))
+}
+
+pub(crate) fn scales_by_requests(service: &Service) -> bool {
+    service.autoscale.is_some_and(|settings| settings.requests_per_hour.is_some())
 }
 
 /// Returns the name of a meshed service's `ServiceAccount`. Linkerd needs a DNS label, and the hash

@@ -80,11 +80,29 @@ impl KubeClient {
         } else {
             "application/json"
         };
-        let request = Request::builder()
-            .method(method)
-            .uri(with_query(path, query))
-            .header(CONTENT_TYPE, content_type)
-            .body(
+        self.send(method, &with_query(path, query), content_type, body)
+    }
+
+    /// Changes some fields of an object with a strategic merge patch.
+    pub async fn patch(
+        &self,
+        kind: ObjectKind,
+        name: &str,
+        patch: &Value,
+    ) -> Result<Value, KubeError> {
+        let path = format!("{}/{name}", self.collection_path(kind));
+        self.send(Method::PATCH, &path, "application/strategic-merge-patch+json", Some(patch)).await
+    }
+
+    fn send(
+        &self,
+        method: Method,
+        uri: &str,
+        content_type: &str,
+        body: Option<&Value>,
+    ) -> KubeFuture<'_, Value> {
+        let request =
+            Request::builder().method(method).uri(uri).header(CONTENT_TYPE, content_type).body(
                 body.map(|body| synod_yaml::escape_json(&body.to_string()).into_bytes())
                     .unwrap_or_default(),
             );

@@ -64,7 +64,8 @@ impl fmt::Debug for PodView {
 
 /// Returns each Pod's newest instance.
 fn instances_by_pod(app: AppStatus) -> BTreeMap<String, InstanceReport> {
-    let reports = app.services.into_iter().flat_map(|service| service.instances);
+    let reports =
+        app.services.into_iter().flat_map(|it| it.instances.into_iter().chain(it.exited_runs));
     reports.filter_map(|report| Some((report.status.as_ref()?.pod.clone()?, report))).collect()
 }
 

@@ -70,12 +70,15 @@ async fn update(
     existing: &Value,
     mode: WriteMode,
 ) -> Result<(), KubeError> {
-    let (kind, Meta { name, uid, is_terminating, .. }) = (desired.id.0, Meta::read(existing));
+    let (kind, Meta { name, uid, is_terminating, owner, .. }) =
+        (desired.id.0, Meta::read(existing));
     if is_terminating && mode == WriteMode::Persist {
         let message = format!("{kind} {name} is still being deleted");
         return Err(KubeError::Status { code: 409, message });
     }
-    if kind == ObjectKind::PersistentVolumeClaim {
+    // Replacing the Job of a run would repeat the run.
+    let is_run = kind == ObjectKind::Job && owner.part.run_number().is_some();
+    if kind == ObjectKind::PersistentVolumeClaim || is_run {
         return Ok(());
     }
     let mut body = desired.body.clone();

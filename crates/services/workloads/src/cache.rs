@@ -6,9 +6,10 @@ use futures_util::stream::{BoxStream, StreamExt, select_all};
 use serde_json::Value;
 use synod_k8s::{MeshProvider, ObjectKind, names};
 use synod_kube::{KubeClient, WatchEvent};
+use synod_placement::Job;
 
 use crate::meta::{Meta, Owner, describe, text, time_ms};
-use crate::object::{ObjectId, ObservedObject, WorkloadCondition};
+use crate::object::{ObjectId, ObservedObject, WorkloadCondition, is_workload};
 use crate::pod::Pod;
 
 pub(crate) const KINDS: [ObjectKind; 9] = [
@@ -42,6 +43,24 @@ pub(crate) struct CreateFailure {
 pub(crate) struct OwnedObjects {
     pub(crate) objects: BTreeMap<ObjectId, ObservedObject>,
     pub(crate) pods: BTreeMap<String, Pod>,
+}
+
+impl OwnedObjects {
+    /// Returns the newest workload.
+    pub(crate) fn workload(&self) -> Option<(ObjectKind, &ObservedObject)> {
+        let workloads = self.objects.iter().filter(|(id, _)| is_workload(id.0));
+        workloads.map(|(id, object)| (id.0, object)).max_by_key(|(_, it)| it.meta.created_ms)
+    }
+
+    /// Returns the workload that has the job's version.
+    pub(crate) fn workload_of(&self, job: &Job) -> Option<&ObservedObject> {
+        let mut objects = self.objects.values();
+        objects.find(|object| object.stamp.as_ref().is_some_and(|stamp| stamp.is_current(job)))
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        !self.pods.is_empty() || self.workload().is_some()
+    }
 }
 
 #[derive(Default)]
@@ -113,9 +132,15 @@ impl ObjectCache {
         self.owned.get(owner).unwrap_or(&NONE)
     }
 
-    /// Returns the services of `app` that have an object or a Pod.
-    pub(crate) fn services(&self, app: &str) -> impl Iterator<Item = &str> {
-        self.owned.keys().filter(move |owner| owner.app == app).map(|owner| &*owner.service)
+    /// Returns the owners in `app` that have an object or a Pod.
+    pub(crate) fn owners(&self, app: &str) -> impl Iterator<Item = &Owner> {
+        self.owned.keys().filter(move |owner| owner.app == app)
+    }
+
+    /// Returns the objects of each part of the service whose main part is `main`.
+    pub(crate) fn parts(&self, main: Owner) -> impl Iterator<Item = &OwnedObjects> {
+        let following = self.owned.range(main.clone()..);
+        following.map_while(move |(owner, owned)| owner.is_same_service(&main).then_some(owned))
     }
 
     pub(crate) fn pod_count(&self) -> usize {

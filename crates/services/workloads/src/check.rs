@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use synod_k8s::{Installation, MeshProvider, ObjectKind, ServiceValues, render_service};
+use synod_k8s::{
+    Installation, MeshProvider, ObjectKind, ServicePart, ServiceValues, render_service,
+};
 use synod_kube::{KubeClient, KubeError, WriteMode};
 use synod_spec::App;
 
@@ -57,8 +59,13 @@ async fn check_mesh_access(kube: &KubeClient, provider: MeshProvider) -> Result<
 fn render_app(installation: &Installation, app: &App) -> Result<Vec<DesiredObject>, CheckError> {
     let mut bodies = render_shared(app, installation).map_err(CheckError::Refused)?;
     for service in app.services.values() {
-        let rendered = render_service(app, service, &ServiceValues::default(), installation);
-        bodies.extend(rendered.map_err(|error| CheckError::Refused(error.to_string()))?);
+        let canary = service.rollout.as_ref().map(|_| ServicePart::Canary);
+        let own = if service.schedule.is_some() { ServicePart::Run(0) } else { ServicePart::Main };
+        for part in [own].into_iter().chain(canary) {
+            let values = ServiceValues { part, ..ServiceValues::default() };
+            let rendered = render_service(app, service, &values, installation);
+            bodies.extend(rendered.map_err(|error| CheckError::Refused(error.to_string()))?);
+        }
     }
     let mut objects = BTreeMap::new();
     for object in bodies.into_iter().filter_map(DesiredObject::new) {

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use synod_config::ConfigStore;
 use synod_jobs::Versioned;
 use synod_k8s::{
-    Installation, SecretValue, ServiceValues, port_numbers, render_mesh, render_routes,
-    render_service,
+    Installation, SecretValue, ServicePart, ServiceValues, port_numbers, render_mesh,
+    render_routes, render_service,
 };
 use synod_placement::Job;
 use synod_registry::RegisteredPort;
@@ -16,6 +16,7 @@ use synod_spec::App;
 use synod_store::Store;
 
 use crate::object::DesiredObject;
+use crate::part::part_job;
 use crate::stamp::{PodStamp, STAMP_ANNOTATION, digest};
 
 pub(crate) type RenderError = Box<dyn std::error::Error + Send + Sync>;
@@ -25,11 +26,12 @@ pub(crate) async fn fetch_values(
     configs: &ConfigStore,
     secrets: &SecretStore,
     stored: &Versioned<Job>,
+    part: ServicePart,
 ) -> Result<ServiceValues, RenderError> {
-    let job = &*stored.value;
+    let job = part_job(&stored.value, part);
     let key = ServiceTokenKey::load(store, secrets).await?;
     let token = key.token(&job.app, &job.spec.name, stored.created);
-    let mut values = ServiceValues { token, ..ServiceValues::default() };
+    let mut values = ServiceValues { token, part, ..ServiceValues::default() };
     for (name, bound) in &job.bindings.configs {
         let config = configs.get(&bound.app, &bound.name, Some(bound.version)).await?;
         values.configs.insert(name.clone(), config.content);
@@ -54,16 +56,33 @@ pub(crate) fn render_shared(app: &App, installation: &Installation) -> Result<Ve
     Ok(bodies)
 }
 
+/// Renders the part of `whole` that `values` belong to.
 pub(crate) fn render_job(
     app: &App,
-    job: &Job,
+    whole: &Job,
     mut values: ServiceValues,
     installation: &Installation,
 ) -> Result<Vec<Arc<DesiredObject>>, RenderError> {
+    let job = &*part_job(whole, values.part);
     values.revision = format!("{}-{}", job.version, job.restart_nonce);
     let mut bodies = render_service(app, &job.spec, &values, installation)?;
     if let Some(template) = bodies.last_mut().and_then(|last| last.pointer_mut("/spec/template")) {
         stamp(template, job);
+    }
+    if job.spec.schedule.is_some() {
+        // Each run has its own Job and values.
+        bodies.retain(|body| body["kind"] == "ServiceAccount");
+    }
+    if values.part == ServicePart::Main && whole.stable.is_some() {
+        // Callers already have the new release's addresses.
+        let mut added = render_service(app, &whole.spec, &ServiceValues::default(), installation)?;
+        added.retain(|new| {
+            new["kind"] == "Service"
+                && !bodies
+                    .iter()
+                    .any(|old| old["kind"] == "Service" && old["metadata"] == new["metadata"])
+        });
+        bodies.splice(..0, added);
     }
     Ok(to_objects(bodies))
 }

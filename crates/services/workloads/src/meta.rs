@@ -3,18 +3,27 @@
 use std::time::UNIX_EPOCH;
 
 use serde_json::Value;
-use synod_k8s::names;
+use synod_k8s::{ServicePart, names};
 
 /// The owner of an object, by its labels. `service` is empty for an object of the whole app.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
     pub(crate) app: String,
     pub(crate) service: String,
+    pub(crate) part: ServicePart,
 }
 
 impl Owner {
     pub(crate) fn new(app: &str, service: &str) -> Self {
-        Self { app: app.to_owned(), service: service.to_owned() }
+        Self { app: app.to_owned(), service: service.to_owned(), part: ServicePart::Main }
+    }
+
+    pub(crate) fn with_part(self, part: ServicePart) -> Self {
+        Self { part, ..self }
+    }
+
+    pub(crate) fn is_same_service(&self, other: &Self) -> bool {
+        (&self.app, &self.service) == (&other.app, &other.service)
     }
 }
 
@@ -33,7 +42,8 @@ impl Meta {
         Self {
             name: text(&meta["name"]).into(),
             uid: text(&meta["uid"]).into(),
-            owner: Owner::new(text(&labels[names::APP_LABEL]), text(&labels[names::SERVICE_LABEL])),
+            owner: Owner::new(text(&labels[names::APP_LABEL]), text(&labels[names::SERVICE_LABEL]))
+                .with_part(ServicePart::from_label(text(&labels[names::PART_LABEL]))),
             created_ms: time_ms(&meta["creationTimestamp"]).unwrap_or(0),
             is_terminating: meta["deletionTimestamp"].is_string(),
         }

@@ -40,12 +40,7 @@ impl<'a> PodMirror<'a> {
         let should_run = self.job.state == JobState::Run;
         // A finished instance outlives its Pod, so that a task runs once per version.
         let finished = self.stored.iter().filter(|old| should_run && old.has_finished(self.job));
-        let mut reports: Vec<_> = finished
-            .map(|old| InstanceReport {
-                instance: old.instance.clone(),
-                status: old.status.cloned(),
-            })
-            .collect();
+        let mut reports: Vec<_> = finished.map(stored_report).collect();
         let by_pod = self.stored.iter().filter_map(|old| Some((old.status?.pod.as_ref()?, *old)));
         let by_pod: BTreeMap<_, _> = by_pod.collect();
         let pods = self.relevant_pods(&reports);
@@ -93,7 +88,7 @@ impl<'a> PodMirror<'a> {
         shown
     }
 
-    fn pod_report(
+    pub(crate) fn pod_report(
         &self,
         pod: &Pod,
         slot: u32,
@@ -102,8 +97,10 @@ impl<'a> PodMirror<'a> {
     ) -> InstanceReport {
         let failures = self.failures(pod, attempts);
         let has_given_up = matches!(self.condition, Some(WorkloadCondition::Failed(_)));
+        // A singleton's container keeps its token when it restarts, and so its id.
+        let id = pod.fencing_token.map(|token| format!("{}-{slot}-{token}", self.job.spec.name));
         let instance = Instance {
-            id: old.map(|old| old.instance.id.clone()).unwrap_or_default(),
+            id: id.or_else(|| Some(old?.instance.id.clone())).unwrap_or_default(),
             version: pod.stamp.version.clone(),
             restart_nonce: pod.stamp.restart_nonce,
             node: pod.node.clone(),
@@ -151,7 +148,10 @@ impl<'a> PodMirror<'a> {
             ports: pod.stamp.ports.iter().map(|(name, port)| (name.clone(), port.number)).collect(),
             started_ms: pod.started_ms,
             ready_ms: old.and_then(|old| old.ready_ms).or(ready.then_some(self.now_ms)),
-            bindings: old.map(|old| old.bindings.clone()).unwrap_or_default(),
+            bindings: old
+                .or_else(|| self.sibling_status(pod))
+                .map(|old| old.bindings.clone())
+                .unwrap_or_default(),
             address: pod.address,
             pod: Some(pod.meta.name.clone()),
             ..bare_status(phase, pod.exit().cloned())
@@ -166,6 +166,14 @@ impl<'a> PodMirror<'a> {
             _ => {}
         }
         status
+    }
+
+    /// Returns the status of another Pod with the same template, and so with the same values.
+    fn sibling_status(&self, pod: &Pod) -> Option<&InstanceStatus> {
+        self.stored.iter().filter_map(|old| old.status).find(|status| {
+            let other = status.pod.as_ref().and_then(|name| self.pods.get(name));
+            other.is_some_and(|other| other.stamp == pod.stamp)
+        })
     }
 
     /// Kubernetes reports a container without a probe as ready, even if it exits at once.
@@ -219,7 +227,7 @@ impl<'a> PodMirror<'a> {
         Some(InstanceReport { instance, status })
     }
 
-    fn held_instance(&self, slot: u32) -> Instance {
+    pub(crate) fn held_instance(&self, slot: u32) -> Instance {
         Instance {
             id: String::new(),
             app: self.job.app.clone(),
@@ -242,7 +250,7 @@ impl<'a> PodMirror<'a> {
         }
     }
 
-    fn assign_ids(&self, reports: &mut [InstanceReport]) {
+    pub(crate) fn assign_ids(&self, reports: &mut [InstanceReport]) {
         let newest = self.stored.iter().map(|old| old.instance.serial()).max().unwrap_or(0);
         let mut serials = BTreeMap::new();
         for InstanceReport { instance, status } in reports {
@@ -284,9 +292,14 @@ impl<'a> PodMirror<'a> {
 fn is_same_run(old: &Instance, pod: &Pod, attempts: u32) -> bool {
     (old.created_ms, old.restarts, &old.version)
         == (pod.meta.created_ms, attempts, &pod.stamp.version)
+        && (old.node.is_none() || !pod.is_gated)
 }
 
-fn bare_status(phase: Phase, exit: Option<Exit>) -> InstanceStatus {
+pub(crate) fn stored_report(old: &ObservedInstance<'_>) -> InstanceReport {
+    InstanceReport { instance: old.instance.clone(), status: old.status.cloned() }
+}
+
+pub(crate) fn bare_status(phase: Phase, exit: Option<Exit>) -> InstanceStatus {
     InstanceStatus {
         id: String::new(),
         phase,

@@ -39,6 +39,8 @@ pub(crate) struct ObservedObject {
     pub(crate) stamp: Option<PodStamp>,
     /// The fields that Synod manages, in the format `FieldsV1`.
     fields: Value,
+    /// The values of those fields, if this is a workload. JSON text takes less memory than a tree.
+    pub(crate) applied: Option<String>,
     pub(crate) applied_ms: u64,
     /// Whether the object's controller has seen its current spec.
     pub(crate) is_acknowledged: bool,
@@ -69,6 +71,9 @@ impl ObservedObject {
             digest: text(&meta["annotations"][DIGEST_ANNOTATION]).into(),
             stamp: PodStamp::read(&object["spec"]["template"]),
             fields: managed["fieldsV1"].clone(),
+            applied: object["spec"]
+                .get("template")
+                .map(|_| managed_part(&managed["fieldsV1"], object).to_string()),
             applied_ms: time_ms(&managed["time"]).unwrap_or(0),
             is_acknowledged: status["observedGeneration"] == meta["generation"],
             node_count: status["desiredNumberScheduled"].as_u64().and_then(|n| n.try_into().ok()),
@@ -105,6 +110,26 @@ fn manages(fields: &Value, value: &Value) -> bool {
             children.any(|(key, child)| manages(child, item) && selects(key, item))
         }),
         _ => value.is_null(),
+    }
+}
+
+/// Returns the part of `value` that is in the set `fields`.
+fn managed_part(fields: &Value, value: &Value) -> Value {
+    let Some(children) = fields.as_object() else { return Value::Null };
+    match value {
+        Value::Object(map) if !children.is_empty() => {
+            let members = map.iter().filter_map(|(key, member)| {
+                Some((key.clone(), managed_part(children.get(&format!("f:{key}"))?, member)))
+            });
+            Value::Object(members.collect())
+        }
+        Value::Array(list) if !children.is_empty() => {
+            let items = list.iter().filter_map(|item| {
+                Some(managed_part(children.iter().find(|(key, _)| selects(key, item))?.1, item))
+            });
+            items.collect()
+        }
+        _ => value.clone(),
     }
 }
 

@@ -4,11 +4,10 @@ use synod_jobs::MirroredApp;
 use synod_placement::{
     Job, JobState, JobSummary, ServiceState, VersionRequirement, summary, unmet_reason,
 };
-use synod_spec::Kind;
+use synod_spec::{Kind, Service};
 
 use crate::cache::{ObjectCache, OwnedObjects};
 use crate::meta::Owner;
-use crate::object::{ObservedObject, is_workload};
 use crate::plan::Goal;
 
 #[derive(Clone, Copy)]
@@ -27,21 +26,21 @@ impl<'a> AppView<'a> {
         self.cache.get(&Owner::new(self.name, service))
     }
 
-    /// Returns the workload that has the job's version.
-    pub(crate) fn workload(self, job: &Job) -> Option<&'a ObservedObject> {
-        let mut objects = self.owned(&job.spec.name).objects.values();
-        objects.find(|object| object.stamp.as_ref().is_some_and(|stamp| stamp.is_current(job)))
+    pub(crate) fn parts(self, service: &str) -> impl Iterator<Item = &'a OwnedObjects> {
+        self.cache.parts(Owner::new(self.name, service))
     }
 
+    /// Returns the goal of the main workload outside a rollout.
     pub(crate) fn goal(self, job: &Job) -> Goal {
         let is_stopping = |name: &&str| {
             self.job(name).is_some_and(|job| job.state != JobState::Run) && self.is_active(name)
         };
         let is_done = || self.summary(job).state == ServiceState::Done;
+        let is_applied = self.owned(&job.spec.name).workload_of(job).is_some();
         match job.state {
             JobState::Run if job.spec.can_finish() && is_done() => Goal::Done,
             JobState::Run if self.must_release_data(job) => Goal::Stop,
-            JobState::Run if self.wait_reasons(job).is_empty() => Goal::Run,
+            JobState::Run if is_applied || self.start_blockers(job).is_empty() => Goal::Run,
             JobState::Run => Goal::Wait,
             _ if self.state.dependents(&job.spec.name).iter().any(is_stopping) => Goal::Wait,
             JobState::Stop => Goal::Stop,
@@ -51,24 +50,32 @@ impl<'a> AppView<'a> {
 
     /// Returns the reasons not to apply the job's version yet. Once it is applied, Kubernetes
     /// restarts its Pods regardless of `needs`.
-    pub(crate) fn wait_reasons(self, job: &Job) -> Vec<String> {
-        if self.workload(job).is_some() {
-            return Vec::new();
-        }
-        let mut reasons = self.unmet_needs(job);
+    pub(crate) fn start_blockers(self, job: &Job) -> Vec<String> {
+        [self.unmet_needs(job), self.data_blockers(job)].concat()
+    }
+
+    pub(crate) fn data_blockers(self, job: &Job) -> Vec<String> {
+        let mut reasons = Vec::new();
         let holders = self.state.jobs.iter().filter(|(name, other)| {
             (prepares_data(job, &other.value) || inherits_volume(job, &other.value))
                 && self.is_active(name)
         });
         reasons.extend(holders.map(|(name, _)| format!("{name} still uses its data")));
+        let started =
+            job.runs.active().filter(|run| run.instance.is_some() && has_exclusive_data(&job.spec));
+        reasons.extend(started.map(|run| format!("run {} still uses its data", run.number)));
         reasons
     }
 
     fn unmet_needs(self, job: &Job) -> Vec<String> {
-        let mut pods = self.owned(&job.spec.name).pods.values();
+        let mut pods = self.parts(&job.spec.name).flat_map(|part| part.pods.values());
         let is_restart = pods.any(|pod| pod.stamp.version == job.version);
         let version =
             if is_restart { VersionRequirement::Any } else { VersionRequirement::Current };
+        self.unmet_needs_of(job, version)
+    }
+
+    pub(crate) fn unmet_needs_of(self, job: &Job, version: VersionRequirement) -> Vec<String> {
         let needs = job.spec.needs.iter().filter_map(|need| {
             let summary = self.job(&need.service).map(|needed| self.summary(needed));
             unmet_reason(need, summary.as_ref(), version)
@@ -90,9 +97,12 @@ impl<'a> AppView<'a> {
     }
 
     fn is_active(self, service: &str) -> bool {
-        let owned = self.owned(service);
-        !owned.pods.is_empty() || owned.objects.keys().any(|id| is_workload(id.0))
+        self.parts(service).any(OwnedObjects::is_active)
     }
+}
+
+pub(crate) fn has_exclusive_data(service: &Service) -> bool {
+    service.data.is_some() || service.exclusive_volumes().next().is_some()
 }
 
 /// Returns whether `new` takes a volume over from `old`, as after a rename. `ReadWriteOnce` does

@@ -2,17 +2,23 @@
 
 use std::sync::Arc;
 
+use serde_json::{Value, json};
 use synod_k8s::ObjectKind;
 
 use crate::cache::OwnedObjects;
 use crate::meta::Meta;
 use crate::object::{DesiredObject, ObjectId, ObservedObject, is_workload};
-use crate::pod::{Pod, PodState};
+use crate::pod::{CANCEL_DEADLINE_SECONDS, Pod, PodState};
+use crate::stamp::digest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
     /// The task has finished, and must not run again even if its Job is deleted.
     Done,
+    /// The run is over or cancelled. Stop its Pod without deleting it.
+    KeepLog,
+    /// The workload has a rollout's stable version. Update only the other objects.
+    KeepPods,
     Remove,
     Run,
     /// Delete the workload, and keep the other objects.
@@ -24,12 +30,19 @@ pub(crate) enum Goal {
 pub(crate) enum Action {
     Apply(Arc<DesiredObject>),
     Delete { id: ObjectId, uid: String },
+    Patch { id: ObjectId, patch: Value, digest: String },
 }
 
 impl Action {
     fn delete(kind: ObjectKind, meta: &Meta) -> Option<Self> {
         (!meta.is_terminating)
             .then(|| Self::Delete { id: (kind, meta.name.clone()), uid: meta.uid.clone() })
+    }
+
+    pub(crate) fn patch_pod(pod: &Pod, mut patch: Value) -> Self {
+        // The uid makes the patch fail if another Pod has taken the name.
+        patch["metadata"]["uid"] = pod.meta.uid.clone().into();
+        Self::Patch { id: (ObjectKind::Pod, pod.meta.name.clone()), digest: digest(&patch), patch }
     }
 
     /// Returns whether this deletes a Service that the old Pods of any service may still call.
@@ -43,6 +56,7 @@ impl Action {
         match self {
             Self::Apply(object) => (&object.id, &object.digest),
             Self::Delete { id, uid } => (id, uid),
+            Self::Patch { id, digest, .. } => (id, digest),
         }
     }
 }
@@ -59,6 +73,15 @@ impl Planner<'_> {
         let has_workload = objects.keys().any(|id| is_workload(id.0));
         match goal {
             Goal::Done => self.delete(|id| !self.is_desired(id)),
+            Goal::KeepLog if pods.values().all(|pod| pod.has_ended) => {
+                self.delete(|id| !is_workload(id.0))
+            }
+            Goal::KeepLog => {
+                let patch = json!({ "spec": { "activeDeadlineSeconds": CANCEL_DEADLINE_SECONDS } });
+                let running = pods.values().filter(|pod| !pod.is_cancelled());
+                running.map(|pod| Action::patch_pod(pod, patch.clone())).collect()
+            }
+            Goal::KeepPods => self.apply(|new| !new.is_for_workload() && !self.has(new)),
             Goal::Remove | Goal::Stop if has_workload => self.delete(|id| is_workload(id.0)),
             Goal::Remove if pods.is_empty() => self.delete(|_| true),
             // The garbage collector would miss a Pod that was orphaned.
@@ -111,8 +134,9 @@ impl Planner<'_> {
             return self.delete(|id| !self.is_desired(id));
         }
         let is_healthy = new.iter().all(|pod| pod.state == PodState::Ready);
-        // A workload of another kind serves until this one does.
-        let is_replaced = is_job || is_healthy && !new.is_empty();
+        // A workload of another kind serves until this one does, unless a singleton waits for it.
+        let is_replaced =
+            is_job || new.iter().any(|pod| pod.is_gated) || is_healthy && !new.is_empty();
         let mut actions = self.delete(|id| is_replaced && is_workload(id.0) && *id != workload.id);
         // A `StatefulSet` waits forever for a broken Pod, even after its template is corrected.
         if workload.id.0 == ObjectKind::StatefulSet && is_healthy {

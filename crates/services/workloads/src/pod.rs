@@ -9,6 +9,9 @@ use synod_placement::{Exit, ExitCause};
 use crate::meta::{Meta, condition, describe, items, text, time_ms};
 use crate::stamp::PodStamp;
 
+/// The `activeDeadlineSeconds` that makes the kubelet stop a Pod. Unlike a deletion, it keeps the log.
+pub(crate) const CANCEL_DEADLINE_SECONDS: u64 = 1;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Pod {
     pub(crate) meta: Meta,
@@ -26,6 +29,14 @@ pub(crate) struct Pod {
     pub(crate) restarts: u32,
     pub(crate) started_ms: Option<u64>,
     pub(crate) previous_exit: Option<Exit>,
+    /// Whether the container has exited, or the Pod has failed without it.
+    pub(crate) has_ended: bool,
+    /// Whether the container may have run, but Kubernetes does not know its exit.
+    pub(crate) is_lost: bool,
+    pub(crate) deadline_seconds: Option<u64>,
+    /// Whether the Pod waits for its fencing token.
+    pub(crate) is_gated: bool,
+    pub(crate) fencing_token: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +59,8 @@ impl Pod {
             .as_str()
             .or(meta["annotations"]["batch.kubernetes.io/job-completion-index"].as_str());
         let restarts = container["restartCount"].as_u64().unwrap_or(0);
+        let (state, has_failed) = (&container["state"], status["phase"] == "Failed");
+        let gates = items(&object["spec"]["schedulingGates"]);
         let mut pod = Self {
             meta: Meta::read(object),
             stamp: PodStamp::read(object).unwrap_or_default(),
@@ -61,6 +74,12 @@ impl Pod {
             restarts: restarts.try_into().unwrap_or(u32::MAX),
             started_ms: time_ms(&container["state"]["running"]["startedAt"]),
             previous_exit: None,
+            has_ended: has_failed || state["terminated"].is_object(),
+            is_lost: has_failed && state["running"].is_object()
+                || state["terminated"]["reason"] == "ContainerStatusUnknown",
+            deadline_seconds: object["spec"]["activeDeadlineSeconds"].as_u64(),
+            is_gated: gates.iter().any(|gate| gate["name"] == names::FENCING_TOKEN),
+            fencing_token: text(&meta["annotations"][names::FENCING_TOKEN]).parse().ok(),
         };
         pod.read_state(object, container);
         pod
@@ -68,6 +87,10 @@ impl Pod {
 
     pub(crate) fn is_running(&self) -> bool {
         matches!(self.state, PodState::Ready | PodState::Unready)
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.deadline_seconds == Some(CANCEL_DEADLINE_SECONDS)
     }
 
     pub(crate) fn exit(&self) -> Option<&Exit> {
@@ -97,6 +120,8 @@ impl Pod {
         } else if state["running"].is_object() {
             self.state = PodState::Unready;
             self.reason = Some(unready_reason(container).to_owned());
+        } else if self.is_gated {
+            self.reason = Some("it starts once the singleton has no other Pod".to_owned());
         } else {
             let cause = condition(object, "PodScheduled", "False").or(state.get("waiting"));
             self.reason = Some(cause.map_or_else(|| "Pending".to_owned(), describe));

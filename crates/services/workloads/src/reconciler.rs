@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use synod_config::ConfigStore;
 use synod_controller::{Epoch, LoopCandidate, RoundError};
-use synod_jobs::{AppState, ControlLoopOptions, keys};
-use synod_k8s::Installation;
+use synod_jobs::{AppState, ControlLoopOptions, MirroredApp, keys};
+use synod_k8s::{Installation, ServicePart};
 use synod_kube::{KubeClient, WatchEvent};
 use synod_placement::{JobState, Phase};
 use synod_secrets::SecretStore;
@@ -25,6 +25,7 @@ use crate::metrics::LoopMetrics;
 use crate::mirror::PodMirror;
 use crate::object::{DesiredObject, WorkloadCondition};
 use crate::order::AppView;
+use crate::part::{PartView, part_job, wanted_parts};
 use crate::plan::{Action, Goal, Planner};
 use crate::records::{StoreRecords, instance_ops};
 use crate::writer::KubeWriter;
@@ -159,12 +160,18 @@ impl<'a> Reconciler<'a> {
     async fn reconcile(&mut self, app: &str) -> Result<(), RoundError> {
         self.render(app).await;
         let Some(view) = self.view(app) else { return Ok(()) };
-        let ops: Vec<_> = owners(view).iter().flat_map(|owner| self.mirror(view, owner)).collect();
+        let ops: Vec<_> = owners(view)
+            .chunk_by(Owner::is_same_service)
+            .flat_map(|parts| self.mirror(view, parts))
+            .collect();
         self.records.commit(&ops).await?;
         // The wait for the commit may have brought newer jobs.
         self.render(app).await;
         let Some(view) = self.view(app) else { return Ok(()) };
-        let plans: Vec<_> = owners(view).into_iter().map(|o| (self.plan(view, &o), o)).collect();
+        let mut all = BTreeSet::from_iter(owners(view));
+        // A canary or a run can end without any object, and its error must still be forgotten.
+        all.extend(self.writer.failed_owners().filter(|owner| owner.app == app).cloned());
+        let plans: Vec<_> = all.into_iter().map(|o| (self.plan(view, &o), o)).collect();
         let removable = self.removable(view);
         for (mut actions, owner) in plans {
             if actions.is_empty() {
@@ -189,9 +196,10 @@ impl<'a> Reconciler<'a> {
         let Ok(state) = self.records.jobs.app(app) else { return };
         let Some(record) = &state.record else { return };
         let manifest = &record.value.app;
-        let services: Vec<_> = state.jobs.keys().map(String::as_str).chain([""]).collect();
-        for service in services {
-            let (owner, job) = (Owner::new(app, service), state.jobs.get(service));
+        let wanted = wanted_owners(app, state);
+        self.rendered.retain(|owner, _| owner.app != app || wanted.contains(owner));
+        for owner in wanted {
+            let job = state.jobs.get(&owner.service);
             let revision = job.map_or(record.revision, |job| job.revision.max(record.revision));
             if self.rendered.get(&owner).is_some_and(|old| old.revision == revision) {
                 continue;
@@ -201,7 +209,7 @@ impl<'a> Reconciler<'a> {
                     .map(to_objects)
                     .map_err(|error| one_line(&error)),
                 Some(job) if job.value.state != JobState::Run => Ok(Vec::new()),
-                Some(job) => fetch_values(&**store, configs, secrets, job)
+                Some(job) => fetch_values(&**store, configs, secrets, job, owner.part)
                     .await
                     .and_then(|values| render_job(manifest, &job.value, values, installation))
                     .map_err(|error| one_line(&error.to_string())),
@@ -212,13 +220,17 @@ impl<'a> Reconciler<'a> {
     }
 
     fn planner(&self, owner: &Owner) -> Option<Planner<'_>> {
-        let desired = self.rendered.get(owner)?.objects.as_ref().ok()?;
+        let desired: &[_] = match self.rendered.get(owner) {
+            None if owner.part != ServicePart::Main => &[],
+            rendered => rendered?.objects.as_ref().ok()?,
+        };
         Some(Planner { desired, owned: self.cache.get(owner) })
     }
 
     fn plan(&self, view: AppView<'_>, owner: &Owner) -> Vec<Action> {
-        let goal = match view.job(&owner.service) {
-            Some(job) => match view.goal(job) {
+        let part = PartView::new(view, owner);
+        let goal = match part {
+            Some(part) => match part.goal() {
                 Goal::Run if self.policy_wait_reason(view).is_some() => Goal::Wait,
                 goal => goal,
             },
@@ -228,6 +240,12 @@ impl<'a> Reconciler<'a> {
             }
         };
         let mut actions = self.planner(owner).map(|planner| planner.plan(goal)).unwrap_or_default();
+        if let Some(part) = part.filter(|_| self.policy_wait_reason(view).is_none()) {
+            if matches!(goal, Goal::KeepPods | Goal::Wait) {
+                actions.extend(part.update_held_workload());
+            }
+            actions.extend(part.release_singleton());
+        }
         let is_rolling = || {
             let mut planners = owners(view).into_iter().filter_map(|other| self.planner(&other));
             planners.any(|planner| planner.has_outdated_pods())
@@ -250,40 +268,66 @@ impl<'a> Reconciler<'a> {
         Some(error.unwrap_or_else(|| "the mesh's policies are not applied yet".to_owned()))
     }
 
-    /// Returns the operations that make the store match the owner's Pods.
-    fn mirror(&self, view: AppView<'_>, owner: &Owner) -> Vec<Op> {
-        let stored = view.state.instances_of(&owner.service);
+    /// Returns the operations that make the store match the Pods of one service's `parts`.
+    fn mirror(&self, view: AppView<'_>, parts: &[Owner]) -> Vec<Op> {
+        let stored = view.state.instances_of(&parts[0].service);
         let (mut instances, mut registrations) = (Vec::new(), Vec::new());
-        if let Some(job) = view.job(&owner.service) {
-            let mut wait_reasons = view.wait_reasons(job);
-            wait_reasons.extend(self.policy_wait_reason(view));
-            if let Some(CheckError::Unavailable(error)) = self.writer.error(owner) {
-                wait_reasons.push(one_line(&error.to_string()));
-            }
-            let node_count = view.workload(job).and_then(|workload| workload.node_count);
+        let serials = stored.iter().map(|old| old.instance.serial() + 1);
+        let mut serial = serials.fold(self.records.jobs.revision.get(), u64::max);
+        for owner in parts {
+            let Some(part) = PartView::new(view, owner) else { continue };
+            let run = owner.part.run_number();
+            let own: Vec<_> =
+                stored.iter().copied().filter(|old| old.instance.run == run).collect();
+            // The stable Pods keep a secret that their job has replaced.
+            let is_stable = owner.part == ServicePart::Main && part.job.stable.is_some();
+            let planner = self.planner(owner).filter(|it| !(is_stable && it.has_outdated_pods()));
             let mirror = PodMirror {
-                job,
-                pods: &self.cache.get(owner).pods,
-                stored: &stored,
-                slot_count: node_count.map_or(job.spec.instances, |count| count.max(1)),
-                wait_reasons: &wait_reasons,
+                job: &part_job(part.job, owner.part),
+                pods: &part.owned.pods,
+                stored: &own,
+                slot_count: part.slot_count(),
+                wait_reasons: &self.wait_reasons(part, owner),
                 condition: self.condition(owner),
-                has_values: self.planner(owner).is_some_and(|planner| planner.has_values()),
-                serial: self.records.jobs.revision.get(),
+                has_values: part.is_wanted() && planner.is_some_and(|it| it.has_values()),
+                serial,
                 now_ms: (self.context.options.now_ms)(),
             };
-            instances = mirror.instances();
-            registrations.extend(instances.iter().filter_map(|new| mirror.registration(new)));
+            let new = match run {
+                Some(number) => {
+                    Vec::from_iter(part.job.runs.get(number).and_then(|it| mirror.run_instance(it)))
+                }
+                None => mirror.instances(),
+            };
+            // The parts share slots, so their ids must differ in the serial.
+            serial = new.iter().map(|new| new.instance.serial() + 1).fold(serial, u64::max);
+            registrations.extend(new.iter().filter_map(|new| mirror.registration(new)));
+            instances.extend(new);
         }
-        let mut ops = self.records.registry_ops(owner, registrations);
+        let mut ops = self.records.registry_ops(&parts[0], registrations);
         ops.extend(instance_ops(view.name, &stored, &instances));
         ops
+    }
+
+    fn wait_reasons(&self, part: PartView<'_>, owner: &Owner) -> Vec<String> {
+        if !part.is_wanted() {
+            return Vec::new();
+        }
+        let mut reasons = part.wait_reasons();
+        reasons.extend(self.policy_wait_reason(part.app));
+        if let Some(CheckError::Unavailable(error)) = self.writer.error(owner) {
+            reasons.push(one_line(&error.to_string()));
+        }
+        reasons
     }
 
     fn condition(&self, owner: &Owner) -> Option<WorkloadCondition> {
         match (self.rendered.get(owner).map(|new| &new.objects), self.writer.error(owner)) {
             (Some(Err(reason)), _) | (_, Some(CheckError::Refused(reason))) => {
                 Some(WorkloadCondition::Rejected(reason.clone()))
+            }
+            _ if owner.part.run_number().is_some() => {
+                self.cache.condition(self.cache.get(owner).workload()?.1)
             }
             // The condition of an outdated workload does not describe this job.
             _ => self.cache.condition(self.planner(owner)?.applied_workload()?),
@@ -294,7 +338,7 @@ impl<'a> Reconciler<'a> {
     fn removable(&self, view: AppView<'_>) -> Option<(String, Revision)> {
         let is_gone = |service: &str| {
             self.cache.errors.is_empty()
-                && self.cache.services(view.name).all(|other| other != service)
+                && view.parts(service).next().is_none()
                 && self.writer.is_settled(&Owner::new(view.name, service))
                 && view.state.instances_of(service).is_empty()
         };
@@ -315,13 +359,26 @@ impl Drop for Reconciler<'_> {
     }
 }
 
-/// Returns the app itself, and each service that has a job, an instance or an object.
+/// Returns the app itself, each job's main part, and the other parts that have to be rendered.
+fn wanted_owners(app: &str, state: &MirroredApp) -> BTreeSet<Owner> {
+    let mut owners = BTreeSet::from([Owner::new(app, "")]);
+    for (name, job) in &state.jobs {
+        owners.extend(
+            wanted_parts(&job.value).into_iter().map(|it| Owner::new(app, name).with_part(it)),
+        );
+    }
+    owners
+}
+
+/// Returns the owners that are wanted, or have an instance or an object, sorted by service.
 fn owners(view: AppView<'_>) -> Vec<Owner> {
-    let mut services = BTreeSet::from([""]);
-    services.extend(view.state.jobs.keys().map(String::as_str));
-    services.extend(view.state.instances.values().map(|instance| &*instance.value.service));
-    services.extend(view.cache.services(view.name));
-    services.into_iter().map(|service| Owner::new(view.name, service)).collect()
+    let mut owners = wanted_owners(view.name, view.state);
+    owners.extend(view.state.instances.values().map(|stored| {
+        let part = stored.value.run.map_or(ServicePart::Main, ServicePart::Run);
+        Owner::new(view.name, &stored.value.service).with_part(part)
+    }));
+    owners.extend(view.cache.owners(view.name).cloned());
+    owners.into_iter().collect()
 }
 
 /// Returns whether the app was taken down, and its jobs are gone.

@@ -1,4 +1,5 @@
 mod mirror;
+mod part;
 mod plan;
 
 use std::collections::BTreeMap;
@@ -6,7 +7,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use synod_manifest::ManifestOptions;
-use synod_placement::{Bindings, DataDirectories, Job, JobState};
+use synod_placement::{Bindings, DataDirectories, Job, JobState, TaskRuns};
 
 use crate::pod::Pod;
 use crate::stamp::{PodStamp, STAMP_ANNOTATION};
@@ -29,7 +30,7 @@ fn job(keys: &str) -> Job {
         stable: None,
         rollout: None,
         scaling: None,
-        runs: Default::default(),
+        runs: TaskRuns::default(),
     }
 }
 

@@ -60,9 +60,10 @@ impl<'a> KubeWriter<'a> {
         self.failures.remove(owner);
     }
 
-    /// Returns whether the cache includes all writes for `owner`.
+    /// Returns whether the cache includes all writes for every part of the service.
     pub(crate) fn is_settled(&self, owner: &Owner) -> bool {
-        !self.busy.contains(owner) && self.unseen.values().all(|(other, _)| other != owner)
+        let mut writing = self.busy.iter().chain(self.unseen.values().map(|(other, _)| other));
+        !writing.any(|other| other.is_same_service(owner))
     }
 
     /// Removes the actions that must not be sent now.
@@ -131,6 +132,10 @@ async fn send(kube: &KubeClient, metrics: &LoopMetrics, all: &[Action]) -> Resul
             Action::Apply(object) => {
                 tracing::info!(%kind, name, "applying an object");
                 apply_object(kube, object, WriteMode::Persist).await?;
+            }
+            Action::Patch { patch, .. } => {
+                tracing::info!(%kind, name, "patching an object");
+                kube.patch(*kind, name, patch).await?;
             }
             Action::Delete { uid, .. } => {
                 tracing::info!(%kind, name, "deleting an object");

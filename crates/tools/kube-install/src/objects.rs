@@ -75,7 +75,7 @@ fn role(mesh: Option<MeshProvider>) -> Value {
         rule("apps", &["daemonsets", "deployments", "statefulsets"], &manage),
         rule("batch", &["jobs"], &manage),
         rule("", &["persistentvolumeclaims"], &["get", "list", "create", "delete"]),
-        rule("", &["pods"], &["get", "list", "watch", "delete"]),
+        rule("", &["pods"], &["get", "list", "watch", "patch", "delete"]),
         rule("", &["pods/log"], &["get"]),
         rule("", &["pods/exec"], &["get", "create"]),
         rule("", &["events"], &["list", "watch"]),

@@ -84,7 +84,7 @@ impl ServiceRenderer<'_> {
     }
 
     fn identity(&self, sources: &ValueSources) -> BTreeMap<String, Value> {
-        let field = |path| json!({ "fieldRef": { "apiVersion": "v1", "fieldPath": path } });
+        let field = |path: &str| json!({ "fieldRef": { "apiVersion": "v1", "fieldPath": path } });
         let slot = match workload_kind(self.service) {
             ObjectKind::Job => {
                 Some("metadata.annotations['batch.kubernetes.io/job-completion-index']")
@@ -93,7 +93,9 @@ impl ServiceRenderer<'_> {
             _ => None,
         };
         let token = |name| json!({ "secretKeyRef": { "name": name, "key": "token" } });
+        let fencing_token = format!("metadata.annotations['{}']", names::FENCING_TOKEN);
         let references = [
+            ("SYNOD_FENCING_TOKEN", self.has_fencing_token().then(|| field(&fencing_token))),
             ("SYNOD_INSTANCE", Some(field("metadata.name"))),
             ("SYNOD_SLOT", slot.map(field)),
             ("SYNOD_TOKEN", sources.token.as_ref().map(token)),
@@ -114,6 +116,8 @@ impl ServiceRenderer<'_> {
         let fixed = fixed.into_iter().filter(|(.., is_set)| *is_set);
         let mut variables: Variables =
             fixed.map(|(name, value, _)| (name.into(), value.into())).collect();
+        let run = self.values.part.run_number();
+        variables.extend(run.map(|number| ("SYNOD_RUN".to_owned(), number.to_string())));
         if !self.has_discovery() {
             return variables;
         }

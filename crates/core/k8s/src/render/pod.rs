@@ -47,6 +47,9 @@ impl ServiceRenderer<'_> {
             "shareProcessNamespace": !self.container.without_init,
         });
         self.place(&mut spec);
+        if self.has_fencing_token() {
+            spec["schedulingGates"] = json!([{ "name": names::FENCING_TOKEN }]);
+        }
         let annotations = (self.mode == RenderMode::Managed)
             .then(|| json!({ names::PORTS_ANNOTATION: json!(port_numbers(service)).to_string() }));
         let mut metadata = json!({ "labels": self.labels(), "annotations": annotations });

@@ -154,7 +154,11 @@ impl ServiceRenderer<'_> {
         let is_volume = |mount: &Mount| matches!(&mount.source, MountSource::Volume { name, .. } if name == volume);
         let uses = |service: &&Service| service.mounts().iter().any(is_volume);
         let users = self.app.services.values().filter(uses);
-        users.map(|it| it.instances + u32::from(it.place.per_node)).sum::<u32>() > 1
+        let count = |it: &Service| it.autoscale.map_or(it.instances, |settings| settings.max);
+        users
+            .map(|it| count(it) + u32::from(it.rollout.is_some()) + u32::from(it.place.per_node))
+            .sum::<u32>()
+            > 1
     }
 }
 

@@ -1,4 +1,5 @@
 use synod_k8s::check;
+use synod_manifest::{ManifestOptions, parse};
 
 use crate::app;
 
@@ -25,6 +26,11 @@ fn refuses_keys_by_name() {
         ("restart.backoff = '2s'", "service.web.restart.backoff"),
         ("stop.signal = 'INT'", "service.web.stop.signal"),
         ("ulimits.nofile = 1024", "service.web.ulimits"),
+        (
+            "ports.http = 80\nenv.N = '${instance.slot}'\nupdate.canary = ['5%']",
+            "service.web.update.canary",
+        ),
+        ("env.N = '${instance.slot}'\nupdate.parallel = 2", "service.web.update.parallel"),
         ("volumes = { './src' = '/app' }", "service.web.volumes"),
     ] {
         let keys: Vec<_> = check(&app(text)).into_iter().map(|found| found.key).collect();
@@ -42,4 +48,15 @@ fn accepts_defaults_and_keys_that_up_resolves() {
     ] {
         assert_eq!(check(&app(text)), [], "{text}");
     }
+}
+
+#[test]
+fn mesh_excludes_what_needs_the_gateways() {
+    let mut app =
+        app("ports.http = 80\nupdate.blue_green = true\ninstances = { max = 2, requests = '9/s' }");
+    assert_eq!(check(&app), []);
+    let text = "app = 'a'\nmesh = true\nservice.web.image = 'web'";
+    app.mesh = parse(text, &app.path, &ManifestOptions::default()).unwrap().mesh;
+    let keys: Vec<_> = check(&app).into_iter().map(|found| found.key).collect();
+    assert_eq!(keys, ["service.web.update.blue_green", "service.web.instances.requests"]);
 }

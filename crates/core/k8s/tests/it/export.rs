@@ -67,3 +67,31 @@ fn host_has_routes_of_one_kind() {
     let mixed = exported(&format!("{text}\n[route.web]\nto = 'web:http'"));
     assert_eq!(of_kind(&mixed.objects, "HTTPRoute").len(), 2);
 }
+
+#[test]
+fn schedule_is_a_cron_job_that_is_suspended_unless_kubernetes_can_follow_it() {
+    for (cron, is_suspended, omitted) in [
+        ("0 3 * JUL WED", false, 0),
+        ("manual", true, 0),
+        ("* * * * * *", true, 1),
+        ("0 0 L * *", true, 1),
+    ] {
+        let exported = exported(&format!("kind = 'task'\nschedule = '{cron}'"));
+        let spec = &of_kind(&exported.objects, "CronJob")[0]["spec"];
+        assert_eq!((&spec["suspend"], exported.omissions.len()), (&json!(is_suspended), omitted));
+        assert_eq!(spec["jobTemplate"]["spec"]["backoffLimit"], 0);
+    }
+}
+
+#[test]
+fn autoscaler_owns_the_count_and_follows_only_cpu() {
+    let ExportedApp { objects, omissions } = exported(
+        "ports.http = 80\nresources.cpu = 0.5\nupdate.canary = ['5%']
+        instances = { max = 4, cpu = '60%', requests = '9/s' }",
+    );
+    let metric = &of_kind(&objects, "HorizontalPodAutoscaler")[0]["spec"]["metrics"][0];
+    assert_eq!(metric["containerResource"]["target"]["averageValue"], "300m");
+    assert_eq!(of_kind(&objects, "Deployment")[0]["spec"].get("replicas"), None);
+    let keys = Vec::from_iter(omissions.iter().map(|it| &it.key));
+    assert_eq!(keys, ["service.web.update", "service.web.instances.requests"]);
+}

@@ -37,6 +37,12 @@ fn chooses_workload_and_update_strategy() {
         ("", "Deployment", "/strategy/type", json!("Recreate")),
         ("instances = 2", "Deployment", "/strategy/rollingUpdate/maxSurge", json!(0)),
         ("ports.http = 80", "Deployment", "/strategy/rollingUpdate/maxUnavailable", json!(0)),
+        (
+            "ports.http = 80\nupdate.parallel = 3",
+            "Deployment",
+            "/strategy/rollingUpdate/maxSurge",
+            json!(3),
+        ),
         ("env.N = '${instance.slot}'", "StatefulSet", "/replicas", json!(1)),
         (
             "volumes.db = '/db'",

@@ -1,5 +1,6 @@
 //! Merges the logs of an app's Pods.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -38,7 +39,10 @@ impl PodSelection<'_> {
             true
         });
         let mut new = Vec::from_iter(current);
-        new.sort_by_key(|(_, report)| report.status.as_ref().is_some_and(|status| status.ready));
+        // Pods with problems come first, and runs last, from the newest to the oldest.
+        new.sort_by_key(|(_, report)| {
+            (report.instance.run.map(Reverse), report.status.as_ref().is_some_and(|it| it.ready))
+        });
         let (mut feeds, free) = (Vec::new(), PODS_MAX - self.pods.len());
         if new.len() > free && !std::mem::replace(&mut self.has_warned, true) {
             let message = format!("a query reads at most {PODS_MAX} Pods");

@@ -1,6 +1,6 @@
 use serde_json::json;
 use synod_jobs::InstanceReport;
-use synod_placement::{Job, JobSummary, ObservedInstance, ServiceState, summary};
+use synod_placement::{Job, JobSummary, ObservedInstance, ServiceState, TaskRun, summary};
 use synod_registry::InstanceHealth::{self, Draining, Failing, Passing};
 
 use super::{by_name, job, pod, ready, waiting};
@@ -136,4 +136,31 @@ fn only_a_lasting_rejection_is_a_failure() {
     // An apply resets the backoff.
     web.reports[0].instance.not_before_ms = 0;
     assert_eq!(web.update(&[]).state, ServiceState::Pending);
+}
+
+#[test]
+fn lost_run_keeps_its_instance_until_the_run_names_it() {
+    let (task, mut run) = (job("kind = 'task'"), TaskRun { number: 1, ..TaskRun::default() });
+    let mirror = |run: &TaskRun, pods: &[Pod], stored: &[InstanceReport]| {
+        let mirror = PodMirror {
+            job: &task,
+            pods: &by_name(pods),
+            stored: &observed(stored),
+            slot_count: 1,
+            wait_reasons: &[],
+            condition: None,
+            has_values: true,
+            serial: 1,
+            now_ms: 1,
+        };
+        Vec::from_iter(mirror.run_instance(run))
+    };
+    let running = mirror(&run, &[ready("task", "new")], &[]);
+    assert_eq!(mirror(&run, &[], &running), running);
+    run.instance = Some(running[0].instance.id.clone());
+    assert_eq!(mirror(&run, &[], &running), []);
+    let failed = pod("task", "new", json!({"state": {"terminated": {"exitCode": 1}}}));
+    let exited = mirror(&run, &[failed], &running);
+    assert_eq!((exited[0].instance.run, exited[0].instance.failures), (Some(1), 0));
+    assert_eq!(mirror(&run, &[], &exited), exited);
 }

@@ -34,6 +34,7 @@ fn plan(goal: Goal, desired: &str, existing: &str, pods: &[Pod]) -> String {
     let actions = Planner { desired: &to_objects(objects(desired)), owned: &owned }.plan(goal);
     let words = actions.iter().map(|action| match action {
         Action::Apply(new) => format!("+{}/{}", new.id.0, new.id.1),
+        Action::Patch { id, .. } => format!("~{}/{}", id.0, id.1),
         Action::Delete { id, .. } => format!("-{}/{}", id.0, id.1),
     });
     words.collect::<Vec<_>>().join(" ")
