@@ -60,6 +60,14 @@ async fn perform(console: &Console, action: &str, url: &PageUrl) -> Result<Strin
             console.jobs.stop(app, get("service")?).await?;
             Ok(format!("stopped {}", get("service")?))
         }
+        "promote" => {
+            let rollout = console.jobs.promote_rollout(app, get("service")?, false).await?;
+            Ok(format!("promoted {} ({})", get("service")?, rollout.describe()))
+        }
+        "abort" => {
+            console.jobs.abort_rollout(app, get("service")?).await?;
+            Ok(format!("aborted the rollout of {}", get("service")?))
+        }
         "retry-letter" | "skip-event" | "skip-letter" => {
             let position = get("position")?
                 .parse()

@@ -186,12 +186,12 @@ impl StatusLabel {
         match &*self.0 {
             "unreachable" | "dead letters" | "degraded" | "exited" | "failed" | "failing"
             | "held" | "lost" | "refused" | "silent" | "stuck" | "unknown" | "unreadable"
-            | "critical" | "unready" => "bad",
+            | "critical" | "unready" | "halted" | "reverted" => "bad",
             "backup" | "current" | "done" | "follower" | "leader" | "primary" | "passing"
-            | "ready" => "good",
+            | "promoted" | "succeeded" | "ready" => "good",
             "behind" | "changing view" | "draining" | "given-up" | "no voter" | "pending"
             | "rotating" | "running" | "starting" | "stopping" | "undoing" | "updating"
-            | "warning" | "no leader" => "busy",
+            | "warning" | "observing" | "paused" | "no leader" => "busy",
             _ => "idle",
         }
     }

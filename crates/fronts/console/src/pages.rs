@@ -1,5 +1,6 @@
 //! The pages and their routes.
 
+mod automation;
 mod changes;
 mod configs;
 mod events;

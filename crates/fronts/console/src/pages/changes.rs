@@ -167,9 +167,9 @@ fn is_routine(event: &TimelineEvent) -> bool {
 fn tone(event: &TimelineEvent) -> &'static str {
     match &*event.kind {
         _ if is_routine(event) => "idle",
-        "alarm" | "alert" | "alert-unsent" | "exited" | "node-lost" => "bad",
+        "alarm" | "alert" | "alert-unsent" | "exited" | "node-lost" | "run-failed" => "bad",
         "alarm-over" | "alert-over" | "node-live" => "good",
-        "leader" | "members" | "started" => "idle",
+        "leader" | "members" | "run-skipped" | "started" => "idle",
         _ => "change",
     }
 }

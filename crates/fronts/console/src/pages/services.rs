@@ -12,6 +12,7 @@ use synod_releases::AppSettings;
 use synod_spec::{Kind, Protocol};
 use synod_store::{KeyRange, SYNOD};
 
+use super::automation::AutomationView;
 use super::changes::{self, TimelineEntry};
 use super::external::ExternalTable;
 use super::metrics;
@@ -45,6 +46,7 @@ struct ServicePage {
     row: ServiceRow,
     problems: Vec<ProblemCard>,
     is_stopped: bool,
+    automation: AutomationView,
     needs: Vec<String>,
     addresses: Vec<AddressLink>,
     charts: Vec<Chart>,
@@ -81,6 +83,7 @@ struct InstanceRow {
     ports: Vec<AddressLink>,
     age: String,
     restarts: u32,
+    is_canary: bool,
     memory: Quantity,
 }
 
@@ -112,15 +115,22 @@ pub(super) fn rows(
             && (stats.failed.0 >= Some(0.01) || backlog.is_some());
         let blocked =
             backlog.map(|backlog| format!("blocks subscription {}", backlog.subscription));
+        let is_scheduled = summary.state == ServiceState::Done && summary.desired == 0;
         ServiceRow {
             name: summary.service.clone(),
             badge: if is_failing {
                 StatusLabel::new("failing")
+            } else if is_scheduled {
+                StatusLabel::new("scheduled")
             } else {
                 StatusLabel::new(summary.state)
             },
             reason: summary.reason.clone().or(blocked).unwrap_or_default(),
-            ready: format!("{}/{}", summary.ready, summary.desired),
+            ready: if is_scheduled {
+                String::new()
+            } else {
+                format!("{}/{}", summary.ready, summary.desired)
+            },
             is_task: summary.kind == Kind::Task,
             sparklines: if series.total().requests > 0.0 {
                 sparklines(frame.window, &rates[0], &rates[1])
@@ -176,6 +186,8 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     causes.retain(|cause| {
         cause.app.as_ref() == Some(&frame.app) && cause.service.as_deref() == Some(name)
     });
+    // The rollout has its own section.
+    causes.retain(|cause| !cause.rule.starts_with("rollout-"));
     let row = rows.into_iter().find(|row| row.name == name).ok_or_else(missing)?;
     let marks = changes::marks(&console, &frame, Some(name)).await?;
     let mut charts = Vec::new();
@@ -215,6 +227,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
             .into_iter()
             .map(|cause| ProblemCard::new(cause, &frame, &history))
             .collect(),
+        automation: AutomationView::new(selected),
         is_stopped: selected.desired != JobState::Run,
         needs: selected.needs.iter().map(|need| need.service.clone()).collect(),
         addresses: addresses(
@@ -329,6 +342,7 @@ impl InstanceRow {
                 .map(|ms| LocalTime::from_ms(ms).age())
                 .unwrap_or_default(),
             restarts: instance.restarts,
+            is_canary: service.rollout.iter().any(|it| it.canary_instances.contains(&instance.id)),
             memory: Quantity(memory.map(|bytes| *bytes as f64), DisplayUnit::Bytes),
         }
     }
