@@ -68,6 +68,21 @@ tests:
               description: Run `synod why shop`
       - { alertname: SynodSagaStuck, eval_time: 3m, exp_alerts: [] }
 
+  - name: a halted rollout alerts until it ends
+    interval: 1m
+    input_series:
+      - { series: 'synod_rollout_halted{app="shop",service="web"}', values: 1x2 0 }
+      - { series: 'synod_rollout_halted{app="shop",service="api"}', values: 0x3 }
+    alert_rule_test:
+      - alertname: SynodRolloutHalted
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { app: shop, service: web, severity: warning }
+            exp_annotations:
+              summary: shop/web has a halted rollout
+              description: Run `synod why shop/web`
+      - { alertname: SynodRolloutHalted, eval_time: 3m, exp_alerts: [] }
+
   - name: a failed, expiring or missing certificate alerts once
     interval: 1m
     input_series:

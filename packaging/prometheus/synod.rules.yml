@@ -30,6 +30,14 @@ groups:
           summary: subscription {{ $labels.app }}/{{ $labels.subscription }} is blocked
           description: Run `synod why {{ $labels.app }}`
 
+      - alert: SynodRolloutHalted
+        expr: synod_rollout_halted > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.app }}/{{ $labels.service }} has a halted rollout"
+          description: Run `synod why {{ $labels.app }}/{{ $labels.service }}`
+
       - alert: SynodSagaStuck
         expr: synod_sagas_stuck > 0
         for: 1m

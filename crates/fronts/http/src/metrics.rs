@@ -1,5 +1,6 @@
 //! `/metrics`: services, instances, events, sagas, the store and the daemon itself, for Prometheus.
 
+mod automation;
 mod nodes;
 mod releases;
 mod work;
@@ -29,6 +30,7 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     write_instances(&mut page, &usage);
     work::write(&mut page, &api, &usage).await;
     releases::write(&mut page, &api, &usage).await;
+    automation::write(&mut page, &api, &usage).await;
     crate::certificates::write_metrics(&mut page, &api).await;
     crate::mesh::write_metrics(&mut page, &api).await;
     write_store(&mut page, &api).await?;

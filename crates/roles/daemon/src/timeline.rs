@@ -2,9 +2,10 @@
 //!
 //! Events come from comparing an app's status with the previous one. If an instance disappears
 //! between two reads, its successor reports how it exited. Submodules cover store members,
-//! releases and alarms.
+//! releases, alarms, rollouts, scaling and runs.
 
 mod alarms;
+mod automation;
 mod cluster;
 pub(crate) mod nodes;
 mod releases;
@@ -103,7 +104,7 @@ impl AppTracker {
     /// Cancel safety: an app's events are recorded and `last_statuses` is updated without an await
     /// in between.
     async fn follow(&mut self, store: Arc<dyn Store>) {
-        let ranges = ["apps/", "instances/", "status/"].map(KeyRange::prefix);
+        let ranges = ["apps/", "instances/", "jobs/", "status/"].map(KeyRange::prefix);
         let mut follow = RangeWatcher::new(store, SYNOD, ranges);
         loop {
             let updates = follow.next().await;
@@ -215,6 +216,9 @@ fn changes(
     for service in &after.services {
         let mut previous = before.iter().flat_map(|before| &before.services);
         let previous = previous.find(|previous| previous.name == service.name);
+        for (at_us, kind, text) in automation::events(previous, service, now_us) {
+            events.push(event(at_us, Some(&service.name), None, kind, text));
+        }
         if let Some(kind) = previous.and_then(|previous| requested_action(previous, service)) {
             let text = format!("{} was {kind}", service.name);
             events.push(event(requested_us, Some(&service.name), None, kind, text));
@@ -241,10 +245,16 @@ fn changed_routes(before: Option<&AppStatus>, after: &AppStatus) -> Vec<String> 
 /// Returns the event kind if the service was stopped or restarted.
 fn requested_action(before: &ServiceStatus, after: &ServiceStatus) -> Option<&'static str> {
     let restarts = |service: &ServiceStatus| {
-        service.instances.iter().map(|report| report.instance.restart_nonce).max()
+        let reports = service.instances.iter().filter(|report| report.instance.run.is_none());
+        reports.map(|report| report.instance.restart_nonce).max()
     };
     if before.desired == JobState::Run && after.desired == JobState::Stop {
         return Some("stopped");
+    }
+    if let Some(rollout) = &after.rollout {
+        // Canaries may have a higher nonce than the stable instances.
+        let is_same = before.rollout.as_ref().is_some_and(|it| it.state.id == rollout.state.id);
+        return (is_same && before.restart_nonce < after.restart_nonce).then_some("restarted");
     }
     let is_restarted = restarts(before).is_some_and(|before| Some(before) < restarts(after));
     is_restarted.then_some("restarted")
@@ -254,7 +264,7 @@ fn requested_action(before: &ServiceStatus, after: &ServiceStatus) -> Option<&'s
 fn instance_events(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static str), String> {
     let mut events = BTreeMap::new();
     for service in &status.services {
-        for report in &service.instances {
+        for report in service.instances.iter().filter(|report| report.instance.run.is_none()) {
             let mut add = |at_ms: u64, kind, text: String| {
                 events.insert((service.name.clone(), report.instance.slot, at_ms, kind), text);
             };

@@ -14,6 +14,7 @@ pub enum AlertKind {
     Certificate,
     DiskFull,
     NodeLost,
+    RolloutHalted,
     Test,
 }
 
@@ -29,13 +30,14 @@ impl AlertKind {
             Self::Certificate => "SynodCertificate",
             Self::DiskFull => "SynodDiskFull",
             Self::NodeLost => "SynodNodeLost",
+            Self::RolloutHalted => "SynodRolloutHalted",
             Self::Test => "SynodTest",
         }
     }
 
     fn subject_label(self) -> Option<&'static str> {
         match self {
-            Self::CrashLoop | Self::ErrorRate => Some("service"),
+            Self::CrashLoop | Self::ErrorRate | Self::RolloutHalted => Some("service"),
             Self::SubscriptionBlocked => Some("subscription"),
             Self::Certificate => Some("host"),
             Self::DiskFull => Some("path"),
@@ -48,7 +50,10 @@ impl AlertKind {
     fn severity(self) -> &'static str {
         match self {
             Self::CrashLoop | Self::ErrorRate | Self::DiskFull | Self::NodeLost => "critical",
-            Self::SubscriptionBlocked | Self::SagaStuck | Self::Certificate => "warning",
+            Self::SubscriptionBlocked
+            | Self::SagaStuck
+            | Self::Certificate
+            | Self::RolloutHalted => "warning",
             Self::Test => "info",
         }
     }

@@ -25,11 +25,12 @@ use crate::tracker::Observation;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A service that is ready between its crashes is in a crash loop after this many.
 const CRASHES_MIN: usize = 3;
-const APP_KINDS: [AlertKind; 4] = [
+const APP_KINDS: [AlertKind; 5] = [
     AlertKind::CrashLoop,
     AlertKind::SubscriptionBlocked,
     AlertKind::SagaStuck,
     AlertKind::Certificate,
+    AlertKind::RolloutHalted,
 ];
 
 pub(crate) struct Conditions {
@@ -66,11 +67,12 @@ impl Conditions {
         if let Ok(Ok(apps)) = timeout(CHECK_TIMEOUT, self.client.list_apps()).await {
             self.write_dirs.retain(|name, _| apps.iter().any(|app| app.app == *name));
             for app in apps.iter().map(|overview| overview.app.as_str()) {
-                let [crash, subscription, saga, certificate] = APP_KINDS;
+                let [crash, subscription, saga, certificate, rollout] = APP_KINDS;
                 check(&mut found, crash, Some(app), self.crash_loops(app)).await;
                 check(&mut found, subscription, Some(app), self.blocked_subscriptions(app)).await;
                 check(&mut found, saga, Some(app), self.stuck_sagas(app)).await;
                 check(&mut found, certificate, Some(app), self.certificates(app)).await;
+                check(&mut found, rollout, Some(app), self.halted_rollouts(app)).await;
             }
         } else {
             found.unknown.extend(APP_KINDS.map(|kind| (kind, None)));
@@ -164,6 +166,15 @@ impl Conditions {
         let alerts = list.subscriptions.iter().filter_map(|status| {
             let id = AlertId::new(AlertKind::SubscriptionBlocked, app, &status.name);
             Some(Alert::from_cause(id, &stalled::subscriptions::blockage(status, app)?))
+        });
+        Ok(alerts.collect())
+    }
+
+    async fn halted_rollouts(&self, app: &str) -> Result<Vec<Alert>> {
+        let status = self.client.app(app).show().await?;
+        let alerts = status.services.iter().filter_map(|service| {
+            let id = AlertId::new(AlertKind::RolloutHalted, app, &service.name);
+            Some(Alert::from_cause(id, &why::halted_rollout(service)?))
         });
         Ok(alerts.collect())
     }

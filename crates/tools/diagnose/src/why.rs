@@ -1,5 +1,6 @@
 //! Collects facts from the daemon and the logs, and derives the causes of a problem from them.
 
+mod automation;
 mod facts;
 mod failed_requests;
 mod history;
@@ -20,6 +21,7 @@ use synod_jobs::AppStatus;
 use synod_logs::LogReader;
 
 use crate::{mesh, stalled};
+pub use automation::halted_rollout;
 pub use facts::diagnose_offline;
 pub use nodes::{lost_node, lost_pod};
 pub use trace::diagnose_trace;
@@ -36,6 +38,7 @@ pub async fn diagnose_all(
     let mut causes = diagnose_services(&facts, None);
     values::add(client, apps, &facts, None, &mut causes).await?;
     for status in apps {
+        automation::add(client, status, None, &mut causes).await?;
         causes.extend(policies::unavailable(client, &status.app).await?);
         causes.extend(stalled::causes(client, &status.app, None).await);
         mesh::add(client, &status.app, None, &mut causes).await;
@@ -110,6 +113,9 @@ pub async fn diagnose_app(
     failed_requests::add(client, reader, &mut facts, service).await?;
     let mut causes = diagnose_services(&facts, service.map(|service| (app, service)));
     values::add(client, &apps, &facts, service, &mut causes).await?;
+    for status in &apps {
+        automation::add(client, status, service, &mut causes).await?;
+    }
     if service.is_none() {
         causes.extend(policies::unavailable(client, app).await?);
     }
