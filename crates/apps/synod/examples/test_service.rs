@@ -10,6 +10,7 @@
 //! Routes:
 //!
 //! - `/env/NAME`, `/pid`: returns the variable or the process id.
+//! - `/mode`: returns the variable `MODE`, with status 500 if it contains `bad`.
 //! - `/slow/MS`: responds after the delay.
 //! - `/exit/CODE`: exits.
 //! - `/fetch/NAME`: fetches the URL in the variable `NAME`.
@@ -112,6 +113,10 @@ fn respond(path: &str, config: &ReadinessConfig) -> (&'static str, String) {
         "env" => match env::var(value) {
             Ok(value) => ("200 OK", value),
             Err(_) => ("404 Not Found", String::new()),
+        },
+        "mode" => match env::var("MODE").unwrap_or_default() {
+            mode if mode.contains("bad") => ("500 Internal Server Error", mode),
+            mode => ("200 OK", mode),
         },
         "pid" => ("200 OK", std::process::id().to_string()),
         "slow" => {

@@ -265,6 +265,20 @@ pub(crate) fn test_service_path() -> PathBuf {
     path
 }
 
+/// Calls `read` until its text contains `needle`, and returns that text.
+#[track_caller]
+pub(crate) fn wait_for_text(needle: &str, read: impl Fn() -> String) -> String {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let text = read();
+        if text.contains(needle) {
+            return text;
+        }
+        assert!(Instant::now() < deadline, "no {needle:?} in:\n{text}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
 /// Sends a signal by name.
 pub(crate) fn kill(pid: u32, signal: &str) {
     let status = Command::new("kill").args(["-s", signal, &pid.to_string()]).status();

@@ -23,7 +23,7 @@ fn exchange(mut socket: impl Read + Write, request: &str) -> String {
     response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
-fn admin(home: &TestHome, path: &str) -> String {
+pub(crate) fn admin(home: &TestHome, path: &str) -> String {
     let socket = UnixStream::connect(home.data_dir().join("api.sock")).unwrap();
     exchange(socket, &format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n"))
 }

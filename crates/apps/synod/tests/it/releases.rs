@@ -8,7 +8,7 @@ use crate::home::{CliOutput, TestHome};
 
 /// Runs a script, and checks its exit code and that it prints each of `parts`.
 #[track_caller]
-fn check(home: &TestHome, script: &str, code: i32, parts: &[&str]) -> CliOutput {
+pub(crate) fn check(home: &TestHome, script: &str, code: i32, parts: &[&str]) -> CliOutput {
     let output = home.shell(script);
     output.expect_code(code);
     let text = output.stdout() + &output.stderr();
