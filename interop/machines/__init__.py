@@ -76,7 +76,7 @@ class Machines:
         for name in self.addresses:
             (self.folder / name / "etc/hosts").write_text("".join(["127.0.0.1 localhost\n", *lines]))
 
-    def run(self, name: str, command: str) -> tuple[int, str]:
+    def run(self, name: str, command: str, timeout: int = 120) -> tuple[int, str]:
         """Runs a command as root on a machine. Returns its exit code and what it printed."""
         environment = {"PATH": f"{self.folder / 'bin'}:{os.environ['PATH']}", "HOME": str(self.folder / name / "home")}
         done = subprocess.run(
@@ -87,7 +87,7 @@ class Machines:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=120,
+            timeout=timeout,
         )
         return done.returncode, done.stdout
 

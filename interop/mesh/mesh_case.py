@@ -27,6 +27,8 @@ class MeshCase(unittest.TestCase):
     nodes: ClassVar[list[str]] = ["s1"]
     # `synod` is the machines' ordinary user.
     user = "root"
+    # The files of the artifact `dist`.
+    programs: ClassVar[list[str]] = [peer.__file__, shutil.which("nginx") or "nginx"]
     machines: ClassVar[Cluster]
     project: ClassVar[Path]
 
@@ -38,7 +40,7 @@ class MeshCase(unittest.TestCase):
         cls.addClassCleanup(cls.stop)
         cls.project = folder / cls.nodes[0] / "home"
         (cls.project / "dist").mkdir()
-        for program in peer.__file__, shutil.which("nginx") or "nginx":
+        for program in cls.programs:
             shutil.copy(program, cls.project / "dist")
         for name in "subuid", "subgid":
             (folder / cls.nodes[0] / "etc" / name).write_text("synod:1000000:65536\n")

@@ -35,6 +35,7 @@ mod overlay_build;
 mod package;
 mod readme;
 mod released;
+mod rollouts;
 mod shop;
 mod takeover;
 mod torture;
@@ -112,6 +113,12 @@ enum Command {
     Kubernetes {
         /// The modules to run, such as `test_shop` [default: all].
         modules: Vec<String>,
+    },
+    /// Promotes, reverts and scales the shop's services under load on three nodes. Requires root.
+    Rollouts {
+        /// Repeats the rollouts until the load has sent this many requests.
+        #[arg(long, default_value_t = rollouts::REQUESTS)]
+        requests: u64,
     },
     /// Checks the direction of dependencies and the purity of the cores.
     Layers,
@@ -248,6 +255,10 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
         Command::Torture { arguments } => torture::run(&root, arguments),
         Command::TortureEvents(options) => {
             Ok(ExitCode::from(u8::from(!torture_events::run(&root, options)?)))
+        }
+        Command::Rollouts { requests } => {
+            let outcome = rollouts::run(&root, &build::synod(&root, "dev")?, *requests)?;
+            Ok(ExitCode::from(u8::from(outcome == CheckOutcome::Failed)))
         }
         Command::Liar => Ok(ExitCode::from(u8::from(!liar::run(&root)?))),
         Command::Translations => Ok(ExitCode::from(u8::from(!translations::run(&root)?))),

@@ -1,12 +1,17 @@
 """What the shop's listeners do alike: answer questions, and take events."""
 
+import itertools
 import json
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from os import environ
 from urllib.parse import unquote
 
+# Simulates a bug for a rollout to find: every fifth GET fails.
+IS_BROKEN = environ.get("RELEASE") == f"broken-{environ.get('SYNOD_SERVICE')}"
+REQUESTS = itertools.count(1)
 
-def serve(answer=None, take=None):
+
+def serve(answer=dict, take=None):
     """Answers a GET with `answer()`, and gives each event that Synod sends to `take`.
 
     An event whose `take` fails gets no answer, so Synod sends it again later.
@@ -24,8 +29,9 @@ def serve(answer=None, take=None):
             self.end_headers()
 
         def do_GET(self):
-            body = json.dumps(answer()).encode()
-            self.send_response(200)
+            fails = IS_BROKEN and next(REQUESTS) % 5 == 0
+            body = json.dumps({"detail": "broken release"} if fails else answer()).encode()
+            self.send_response(500 if fails else 200)
             self.send_header("Content-Type", "application/json")
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()

@@ -4,12 +4,17 @@ POST /parcels, for a saga  ->  201 {"id": "SY...", "days": 3}
 GET  /healthz              ->  200
 """
 
+import itertools
 import json
 import time
 import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from os import environ
 from urllib.request import Request, urlopen
+
+# Simulates a bug for a rollout to find: every fifth GET fails.
+IS_BROKEN = environ.get("RELEASE") == f"broken-{environ.get('SYNOD_SERVICE')}"
+REQUESTS = itertools.count(1)
 
 
 def send(saga, lines):
@@ -27,6 +32,8 @@ class Handler(BaseHTTPRequestHandler):
     wbufsize = -1  # head and body leave in one packet
 
     def do_GET(self):
+        if IS_BROKEN and self.path != "/healthz" and next(REQUESTS) % 5 == 0:
+            return self.answer(500, {"detail": "broken release"})
         self.answer(200, {"status": "ok"})
 
     def do_POST(self):

@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::outcome::CheckOutcome;
 use crate::{
     build, cargo, disks, features, fuzz, interop, kubernetes, lab, layers, liar, lint, package,
-    readme, shop, takeover, torture, torture_events,
+    readme, rollouts, shop, takeover, torture, torture_events,
 };
 
 /// The variants are in the order of `verify --all`.
@@ -34,6 +34,7 @@ pub(super) enum VerifyStep {
     Events,
     Torture,
     Apps,
+    Rollouts,
     Liar,
     Disks,
     Doc,
@@ -46,12 +47,13 @@ impl VerifyStep {
     pub(super) const WITH_CLIENTS: [Self; 2] = [Self::Lint, Self::Test];
     /// The steps that need extra builds, or whose results depend on the machine. `Kubernetes` also
     /// runs after a change to its own code.
-    pub(super) const ONLY_WITH_ALL: [Self; 8] = [
+    pub(super) const ONLY_WITH_ALL: [Self; 9] = [
         Self::Kubernetes,
         Self::Takeover,
         Self::Events,
         Self::Torture,
         Self::Apps,
+        Self::Rollouts,
         Self::Liar,
         Self::Disks,
         Self::Doc,
@@ -104,6 +106,7 @@ impl VerifyStep {
             }
             Self::Torture => torture::run_short(root, &synod()?),
             Self::Apps => torture::run_app_cases(root, &synod()?).map(CheckOutcome::passed_if),
+            Self::Rollouts => rollouts::run(root, &synod()?, rollouts::REQUESTS),
             Self::Liar => liar::run(root).map(CheckOutcome::passed_if),
             Self::Disks => disks::run(root),
             Self::Doc => doc(root),

@@ -2,25 +2,27 @@
 
 use std::io;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use http::StatusCode;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{log, trace};
+use crate::{ProblemResponse, log, trace};
 
 /// Serves `router` and `GET /healthz` on the port in `PORT`, at `LISTEN_HOST` or on loopback. On
 /// SIGTERM or SIGINT, stops accepting connections, finishes the requests in flight, and returns.
 ///
 /// # Errors
 /// Fails if `PORT` is missing or invalid, or the port is already in use.
-pub async fn serve(router: Router) -> io::Result<()> {
+pub async fn serve(mut router: Router) -> io::Result<()> {
     let port = std::env::var("PORT").map_err(|_| io::Error::other("set PORT to listen on"))?;
     let port: u16 =
         port.parse().map_err(|_| io::Error::other(format!("PORT is {port:?}, not a port")))?;
@@ -39,6 +41,9 @@ pub async fn serve(router: Router) -> io::Result<()> {
     let listener = TcpListener::bind((host, port)).await;
     let listener = listener.map_err(|error| io::Error::other(format!("port {port}: {error}")))?;
     log::info("listening", json!({ "address": listener.local_addr()?.to_string() }));
+    if is_broken_release() {
+        router = router.layer(middleware::from_fn(fail_some_requests));
+    }
     // The health route comes after the logging layer, so that probes do not fill the log.
     let router =
         router.layer(middleware::from_fn(trace_request)).route("/healthz", get(|| async { "ok" }));
@@ -52,6 +57,21 @@ pub fn exit(result: io::Result<()>) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
     log::error("fatal error", json!({ "error": error.to_string() }));
     ExitCode::FAILURE
+}
+
+/// Returns whether `RELEASE` is `broken-SERVICE`, which simulates a bug for a rollout to find.
+fn is_broken_release() -> bool {
+    let variable = |name| std::env::var(name).unwrap_or_default();
+    variable("RELEASE") == format!("broken-{}", variable("SYNOD_SERVICE"))
+}
+
+async fn fail_some_requests(request: Request, next: Next) -> Response {
+    static COUNT: AtomicU64 = AtomicU64::new(1);
+    if COUNT.fetch_add(1, Ordering::Relaxed).is_multiple_of(5) {
+        return ProblemResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "broken release")
+            .into_response();
+    }
+    next.run(request).await
 }
 
 async fn trace_request(request: Request, next: Next) -> Response {
