@@ -142,7 +142,7 @@ pub(crate) fn read_service<'a>(
     reserved.extend(section.get("data").map(|_| "SYNOD_DATA"));
     reserved.extend(has_files.then_some("SYNOD_FILES"));
     reserved.extend(singleton.then_some("SYNOD_FENCING_TOKEN"));
-    reserved.extend(schedule.is_some().then_some("SYNOD_RUN"));
+    reserved.extend(schedule.is_some().then_some("SYNOD_TASK_RUN"));
     let env =
         section.get("env").map_or(Some(BTreeMap::new()), |node| read_env(scope, node, &reserved));
     let paths = |key, base| match section.get(key) {
