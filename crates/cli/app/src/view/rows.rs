@@ -388,6 +388,8 @@ impl InstanceRow {
             image: None,
             published: BTreeMap::new(),
             unenforced_limits: Vec::new(),
+            canary: false,
+            run: None,
             is_gone: false,
         }
     }
