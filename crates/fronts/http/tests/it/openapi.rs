@@ -44,9 +44,12 @@ steps = [{ name = "boss", approval = "Refund it?" }, { name = "pay", call = "lis
 "#;
 
 /// The operations that cannot succeed in this fixture.
-const UNCOVERED: [&str; 22] = [
+const UNCOVERED: [&str; 24] = [
     // Always rejected, because an instance's own app is running.
     "clear_events",
+    // These need serving instances. The end-to-end tests call them.
+    "abort_rollout",
+    "promote_rollout",
     // The console's front serves these two.
     "create_console_link",
     "revoke_console",
@@ -93,6 +96,7 @@ async fn operations_match_openapi() {
     checker.call("POST /shutdown?if_idle=true", 202).await;
 
     let mut checker = ContractChecker::new(&mut contract).await;
+    service_commands(&mut checker).await;
     checker.switch_to_app_api();
     app_routes(&mut checker).await;
     checker.call("DELETE /events", 409).await;
@@ -144,6 +148,40 @@ async fn apps(checker: &mut ContractChecker<'_>) {
     checker.call("POST /apps/shop/services/late/stop", 202).await;
     checker.call("POST /apps/shop/restart", 202).await;
     checker.call("DELETE /apps/shop", 202).await;
+}
+
+async fn service_commands(checker: &mut ContractChecker<'_>) {
+    let manifest = r#"app = "auto"
+service.job = { kind = "task", run = "job", schedule = "0 3 * * *" }
+[service.web]
+run = "web"
+ports.http = "auto"
+instances = { max = 3, cpu = "50%" }
+update = { canary = ["5%"], gate = { errors = "1%" } }
+"#;
+    let apply = json!({ "app": app_json(manifest) });
+    for (field, value) in [
+        ("job/kind", json!("service")),
+        ("job/schedule/cron", json!("nightly")),
+        ("job/schedule/zone", json!("Nowhere")),
+        ("web/autoscale/cpu_bp", json!(0)),
+        ("web/autoscale/min", json!(4)),
+        ("web/rollout/gate/requests", json!(0)),
+        ("web/rollout/steps_bp", json!([])),
+        ("web/rollout/steps_bp", json!([500, 20_000])),
+    ] {
+        let mut invalid = apply.clone();
+        *invalid.pointer_mut(&format!("/app/services/{field}")).expect(field) = value;
+        assert_eq!(checker.send("POST /apply", invalid, 422).await["code"], "invalid-body");
+    }
+    checker.send("POST /apply", apply, 200).await;
+    checker.send("POST /apps/auto/services/web/scale", json!({ "instances": 2 }), 202).await;
+    checker.call("POST /apps/auto/services/web/rollout/promote", 409).await;
+    checker.call("POST /apps/auto/services/web/rollout/abort", 409).await;
+    checker.send("POST /apps/auto/services/job/runs", json!({ "args": ["a"] }), 202).await;
+    checker.call("POST /apps/auto/services/job/runs/1/cancel", 202).await;
+    checker.call("GET /apps/auto", 200).await;
+    checker.fixture.delete_app("auto").await;
 }
 
 async fn configs(checker: &mut ContractChecker<'_>) {
