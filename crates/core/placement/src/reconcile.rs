@@ -387,13 +387,10 @@ impl<'a> Planner<'a> {
     /// Returns the reasons, other than placement, why the slot's next instance cannot start. Stops
     /// its predecessor if that is the only blocker.
     fn check_blockers(&mut self, slot: &SlotInstances<'a>, instance: &Instance) -> Vec<String> {
-        // A slot whose old instance has crashed must not stay empty for a dependency's rollout.
-        let is_vacated = self.view.awaits_rollout
-            && self.view.job.spec.kind == Kind::Service
-            && slot.old.is_none()
-            && instance.previous_exit.as_ref().is_some_and(|exit| exit.failure);
-        let has_run =
-            slot.current_attempted || instance.restarts > 0 || self.is_established || is_vacated;
+        let has_run = slot.current_attempted
+            || instance.restarts > 0
+            || self.is_established
+            || self.view.awaits_rollout && self.is_urgent(slot, instance);
         let mut wait_reasons = self.blockers_outside_slot(instance, has_run);
         let blocking_old = slot.old.filter(|_| self.stops_first(slot));
         // A service that has just become a singleton may still have instances in other slots.
@@ -416,6 +413,20 @@ impl<'a> Planner<'a> {
         blocking_old.into_iter().for_each(|old| self.stop_or_remove(old));
         wait_reasons.push("the previous instance has not exited".to_owned());
         wait_reasons
+    }
+
+    /// Returns whether a start must not wait for the end of a dependency's rollout: it follows a
+    /// crash of the old version, or is a manual restart of the running one.
+    fn is_urgent(&self, slot: &SlotInstances<'_>, instance: &Instance) -> bool {
+        let JobView { job, instances, .. } = self.view;
+        let follows_crash = job.spec.kind == Kind::Service
+            && slot.old.is_none()
+            && instance.previous_exit.as_ref().is_some_and(|exit| exit.failure);
+        let is_restart = job.restart_nonce > 0
+            && job.restart_nonce == job.manual_restart_nonce
+            && instances.iter().all(|observed| observed.instance.version == job.version)
+            && (slot.old.is_some() || job.spec.rollout.is_none());
+        follows_crash || is_restart
     }
 
     /// Returns the wait reasons that do not depend on other instances in the slot.

@@ -31,4 +31,4 @@ impl Service {
 pub const FENCING_TOKEN_VARIABLE: &str = "SYNOD_FENCING_TOKEN";
 
 /// The variable that holds the number of a task's scheduled or one-off run.
-pub const RUN_VARIABLE: &str = "SYNOD_RUN";
+pub const RUN_VARIABLE: &str = "SYNOD_TASK_RUN";

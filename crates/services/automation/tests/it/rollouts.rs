@@ -117,10 +117,11 @@ async fn blue_green_waits_for_an_operator_and_holds_back_dependents() {
     let mut world = World::start(&app(1)).await;
     world.apply(&app(2)).await;
     assert_eq!(world.run_until("api", Paused).await.weight, BasisPoints::ZERO);
-    world.jobs.restart("shop", Some("api")).await.unwrap();
+    world.jobs.restart("shop", None).await.unwrap();
     world.jobs.scale("shop", "web", 4, 0).await.unwrap();
     world.steps(30).await;
     assert_eq!(world.running(), "v1 v1 v1 v2 v2 v2 web1 web1 web1 web1");
+    assert_eq!(world.starts.iter().filter(|command| *command == "web1").count(), 4);
     world.jobs.promote_rollout("shop", "api", false).await.unwrap();
     assert_eq!(world.run_until("api", Observing).await.weight, BasisPoints::ALL);
     world.run_until("web", Observing).await;

@@ -68,9 +68,12 @@ impl Jobs {
 
     /// Fails a rollout, which is then reverted or halted. Does nothing if it has already failed.
     pub async fn abort_rollout(&self, app: &str, service: &str) -> Result<Rollout, AppChangeError> {
+        let progress = self.read(app).await?.state.progress.remove(service);
         self.edit_job(app, service, "abort the rollout of", |job| {
             let mut rollout = open_rollout(job)?;
             if rollout.phase.is_running() {
+                let current = progress.as_ref().filter(|progress| progress.belongs_to(&rollout));
+                rollout.reading = current.map(|progress| progress.reading.clone());
                 rollout.fail("it was aborted".to_owned());
                 job.set_rollout(rollout.clone());
             }
