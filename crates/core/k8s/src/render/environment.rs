@@ -117,7 +117,7 @@ impl ServiceRenderer<'_> {
         let mut variables: Variables =
             fixed.map(|(name, value, _)| (name.into(), value.into())).collect();
         let run = self.values.part.run_number();
-        variables.extend(run.map(|number| ("SYNOD_RUN".to_owned(), number.to_string())));
+        variables.extend(run.map(|number| ("SYNOD_TASK_RUN".to_owned(), number.to_string())));
         if !self.has_discovery() {
             return variables;
         }
