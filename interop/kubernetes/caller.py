@@ -1,4 +1,4 @@
-"""A service that makes calls from inside a Pod, for test_traffic.py."""
+"""A service that makes calls from inside a Pod, for test_traffic.py and test_rollouts.py."""
 
 import json
 import os
@@ -25,11 +25,14 @@ class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
-        """Sends `/call/VARIABLE/PATH` on to the URL in VARIABLE. `/flaky` fails once, and other paths return the state."""
+        """Sends `/call/VARIABLE/PATH` on to the URL in VARIABLE. `/flaky` fails once, and most paths return the state."""
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         if self.path.startswith("/call/"):
             variable, path = self.path.split("/", 3)[2:]
             status, reply = call(variable, path, body or None, self.headers.get("X-Api-Key", ""))
+        elif self.path == "/version":
+            reply = os.environ["VERSION"].encode()
+            status = 500 if reply == b"bad" else 200
         else:
             status = 503 if self.path == "/flaky" and self.path not in RECEIVED else 200
             if self.path != "/":

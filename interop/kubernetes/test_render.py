@@ -54,9 +54,16 @@ shm_size = "1GiB"
 [service.worker]
 image = "worker"
 user = "1000"
-instances = 2
+instances = { min = 2, max = 4, cpu = "60%" }
 place.spread = "rack"
 volumes = [{ volume = "uploads", target = "/uploads", shared = true }]
+
+[service.report]
+kind = "task"
+image = "worker"
+user = "1000"
+schedule = "0 3 * * MON"
+timezone = "Europe/Berlin"
 
 [route.api]
 path = "/api"
@@ -108,7 +115,8 @@ class Export(KubeCase):
         objects = self.export(APP + REST, "--gateway", "infra/public", "--pull-secret", "login", "--storage-class", "fast")
         # A Pod template that violates the namespace's level causes a warning.
         output = self.kubectl("apply", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "-f-", stdin=objects)
-        for kind in ("daemonset", "deployment", "grpcroute", "httproute", "job", "persistentvolumeclaim", "statefulset"):
+        for kind in ("cronjob", "daemonset", "deployment", "grpcroute", "horizontalpodautoscaler", "httproute", "job",
+                     "persistentvolumeclaim", "statefulset"):
             self.assertIn(kind, output)
         self.assertIn("not exported: route.admin.auth", self.cli("export", "k8s"))
 
