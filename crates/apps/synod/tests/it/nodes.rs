@@ -2,6 +2,7 @@
 
 mod access;
 mod apps;
+mod automation;
 mod autonomy;
 mod deploying;
 mod discovery;

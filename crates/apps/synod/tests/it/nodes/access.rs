@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 
 use serde_json::Value;
 
+pub(super) use self::store::readable_records;
 use super::{TestCluster, TestNode, wait_until};
 use crate::home::CliOutput;
 use client::PortClient;

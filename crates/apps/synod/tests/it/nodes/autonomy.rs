@@ -5,7 +5,7 @@ use std::fs;
 use super::{TestCluster, TestNode, wait_until};
 use crate::home::{get, kill};
 
-const HOST: &str = "web.shop.localhost";
+pub(super) const HOST: &str = "web.shop.localhost";
 const MANIFEST: &str = r#"
 app = "shop"
 
@@ -28,13 +28,13 @@ fn deploy(cluster: &TestCluster, name: &str) {
     server.up(&server.portable_manifest(MANIFEST));
 }
 
-fn gateway_port(node: &TestNode) -> u16 {
+pub(super) fn gateway_port(node: &TestNode) -> u16 {
     node.daemon_gateway_port().try_into().unwrap()
 }
 
 /// Waits for a response from a process other than `old`, and returns its id.
 #[track_caller]
-fn wait_for_process(port: u16, old: Option<u32>) -> u32 {
+pub(super) fn wait_for_process(port: u16, old: Option<u32>) -> u32 {
     let mut pid = None;
     wait_until("a new process responds", || {
         pid = get(port, HOST, "/pid").ok().and_then(|(_, body)| body.trim().parse().ok());
@@ -43,7 +43,7 @@ fn wait_for_process(port: u16, old: Option<u32>) -> u32 {
     pid.unwrap()
 }
 
-fn is_running(pid: u32) -> bool {
+pub(super) fn is_running(pid: u32) -> bool {
     fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command| !command.is_empty())
 }
 

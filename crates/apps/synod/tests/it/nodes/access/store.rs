@@ -11,7 +11,7 @@ use synod_store::{
 };
 
 use super::{PortClient, deploy};
-use crate::nodes::{TestCluster, wait_until};
+use crate::nodes::{TestCluster, TestNode, wait_until};
 
 impl PortClient {
     async fn store(&self) -> Result<RemoteStore, Error> {
@@ -23,6 +23,13 @@ impl PortClient {
         })
         .await
     }
+}
+
+/// Returns the text of all records, as `worker` receives them.
+pub(crate) async fn readable_records(server: &TestNode, worker: &TestNode) -> String {
+    let store = PortClient::node(server, worker, "node.pem").store().await.unwrap();
+    let listing = store.range(RangeRequest::new(SYNOD, KeyRange::all()), Linearizable).await;
+    listing.unwrap().kvs.iter().map(|kv| String::from_utf8_lossy(&kv.value)).collect()
 }
 
 #[track_caller]
