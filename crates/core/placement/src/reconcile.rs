@@ -43,7 +43,8 @@ pub struct JobView<'a> {
     pub instances: Vec<ObservedInstance<'a>>,
     /// The status of the job's dependencies.
     pub needs: BTreeMap<String, JobSummary>,
-    /// Whether a direct or indirect dependency is in a rollout, which may take hours.
+    /// Whether a direct or indirect dependency is in a rollout, which may take hours, and the job
+    /// is older than that rollout.
     pub awaits_rollout: bool,
     /// Direct and indirect dependents that are also stopping and still have instances.
     pub dependents: Vec<String>,
@@ -108,6 +109,8 @@ pub fn reconcile(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
         !is_run(observed) && !is_canary(observed) && !observed.is_rebuilding(job)
     });
     if let Some(canary) = job.canary_job() {
+        // The stable version serves, so no start of a canary is urgent.
+        let view = &JobView { awaits_rollout: false, ..view.clone() };
         plan.or_else(|| plan_part(view, &canary, now_ms, &is_canary));
     }
     if let Some(next) = job.directories.next {
@@ -166,8 +169,7 @@ fn plan_job(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
 struct Planner<'a> {
     view: &'a JobView<'a>,
     now_ms: u64,
-    /// Whether the current version has served in a cluster or while a dependency is in a rollout.
-    /// New instances are then replacements.
+    /// Whether the current version has served in a cluster, so new instances are replacements.
     is_established: bool,
     plan: ReconcilePlan,
     /// Instances that can start as soon as they are placed.
@@ -181,7 +183,8 @@ enum PendingStart<'a> {
 
 impl<'a> Planner<'a> {
     fn new(view: &'a JobView<'a>, now_ms: u64) -> Self {
-        let is_established = (view.cluster.is_some() || view.awaits_rollout)
+        let is_established = view.cluster.is_some()
+            && !view.awaits_rollout
             && view.instances.iter().any(|i| i.is_current(view.job) && i.has_served());
         Self { view, now_ms, is_established, plan: ReconcilePlan::default(), starts: Vec::new() }
     }
@@ -390,7 +393,7 @@ impl<'a> Planner<'a> {
         let has_run = slot.current_attempted
             || instance.restarts > 0
             || self.is_established
-            || self.view.awaits_rollout && self.is_urgent(slot, instance);
+            || self.view.awaits_rollout && self.is_urgent(slot);
         let mut wait_reasons = self.blockers_outside_slot(instance, has_run);
         let blocking_old = slot.old.filter(|_| self.stops_first(slot));
         // A service that has just become a singleton may still have instances in other slots.
@@ -415,18 +418,14 @@ impl<'a> Planner<'a> {
         wait_reasons
     }
 
-    /// Returns whether a start must not wait for the end of a dependency's rollout: it follows a
-    /// crash of the old version, or is a manual restart of the running one.
-    fn is_urgent(&self, slot: &SlotInstances<'_>, instance: &Instance) -> bool {
-        let JobView { job, instances, .. } = self.view;
-        let follows_crash = job.spec.kind == Kind::Service
-            && slot.old.is_none()
-            && instance.previous_exit.as_ref().is_some_and(|exit| exit.failure);
-        let is_restart = job.restart_nonce > 0
-            && job.restart_nonce == job.manual_restart_nonce
-            && instances.iter().all(|observed| observed.instance.version == job.version)
-            && (slot.old.is_some() || job.spec.rollout.is_none());
-        follows_crash || is_restart
+    /// Returns whether a start must not wait for the end of a dependency's rollout: it fills an
+    /// empty slot, or only moves or restarts the running version.
+    fn is_urgent(&self, slot: &SlotInstances<'_>) -> bool {
+        let job = self.view.job;
+        let Some(old) = slot.old else { return job.spec.kind == Kind::Service };
+        let is_restart =
+            old.instance.version == job.version && job.restart_nonce == job.manual_restart_nonce;
+        is_restart || self.is_moving(slot)
     }
 
     /// Returns the wait reasons that do not depend on other instances in the slot.

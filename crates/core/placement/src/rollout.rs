@@ -71,6 +71,9 @@ impl std::fmt::Display for RolloutPhase {
 }
 
 impl Rollout {
+    /// The failure that an operator causes.
+    pub const ABORTED: &str = "it was aborted";
+
     #[must_use]
     pub fn new(id: u64, policy: RolloutPolicy) -> Self {
         Self {
@@ -130,7 +133,7 @@ impl Rollout {
         let share = format!("{step}: the new version gets {} of requests", self.weight);
         let failure = self.failure.as_deref().unwrap_or_default();
         match self.phase {
-            RolloutPhase::Starting => format!("{step}: the new version is starting"),
+            RolloutPhase::Starting => format!("{step}: waiting for the new instances"),
             RolloutPhase::Observing => share,
             RolloutPhase::Paused => format!("{share} until `synod rollout promote`"),
             RolloutPhase::Failing => format!("the rollout failed: {failure}"),

@@ -77,7 +77,11 @@ fn check_errors(limit: BasisPoints, sample: &StepSample, has_baseline: bool) -> 
         );
     }
     let allowed = limit.fraction();
-    if excess.value <= allowed && excess.high < allowed * 2.0 {
+    // During an outage of a dependency, a broken version is no worse than a working one.
+    let mostly_fails = canary.errors * 2 > canary.requests;
+    if excess.value <= allowed && mostly_fails {
+        GateVerdict::Wait(format!("most requests fail, so the gate cannot judge: {numbers}"))
+    } else if excess.value <= allowed && excess.high < allowed * 2.0 {
         GateVerdict::Pass
     } else if excess.value > allowed && excess.low > allowed / 2.0 && canary.errors >= EVIDENCE_MIN
     {

@@ -87,7 +87,8 @@ impl RunningStep<'_> {
         }
         let has_traffic = *weight > BasisPoints::ZERO;
         let gate = policy.gate.filter(|_| has_traffic);
-        let verdict = gate.map(|it| evaluate(&it, self.view.sample, *weight < BasisPoints::ALL));
+        let verdict =
+            gate.map(|it| evaluate(&it, self.view.sample, self.has_baseline(it.requests)));
         let gate_blocker = match verdict {
             Some(GateVerdict::Fail { reason, trace }) => {
                 self.progress.reading.trace = trace;
@@ -119,6 +120,14 @@ impl RunningStep<'_> {
         }
     }
 
+    /// A stable version that is down cannot complete its sample, and the new one may be its fix.
+    fn has_baseline(&self, requests_min: u32) -> bool {
+        let StepView { job, instances, sample, .. } = self.view;
+        let is_up = instances.iter().any(|it| it.is_ready() && !it.is_current(job));
+        self.rollout.weight < BasisPoints::ALL
+            && (is_up || sample.stable.requests() >= u64::from(requests_min))
+    }
+
     fn await_instances(mut self) -> StepDecision {
         match (self.unready_reason(), self.view.dependency) {
             (None, _) => self.change(|rollout| {
@@ -126,7 +135,7 @@ impl RunningStep<'_> {
                 rollout.weight = rollout.policy.weight(rollout.step);
             }),
             // The other rollout has its own deadline.
-            (Some(_), Some(name)) if self.rollout.step == 0 => {
+            (Some(_), Some(name)) => {
                 self.progress.waiting = Some(format!("the rollout of {name} has not finished"));
                 StepDecision::Continue(self.progress)
             }

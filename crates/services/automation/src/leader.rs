@@ -145,7 +145,7 @@ impl AutomationLeader<'_> {
             });
             match decision {
                 StepDecision::Change(next) => {
-                    self.edit_job(stored, |job| job.set_rollout(*next)).await?
+                    self.edit_job(stored, |job| job.set_rollout(*next)).await?;
                 }
                 StepDecision::Continue(progress) if state.progress.get(name) != Some(&progress) => {
                     self.put(stored, keys::rollout(app, name), &progress).await?;

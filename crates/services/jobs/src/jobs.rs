@@ -23,7 +23,7 @@ use crate::{
     ApplyError, ApplyParams, CallerEnvironment, NotFoundError, ReleaseContext, StatusWatch,
 };
 
-pub use prepare::{JobValues, PreparedApply, RunningApps};
+pub use prepare::{JobValues, PreparedApply, PreparedRebind, RunningApps};
 
 mod daemons;
 mod diff;

@@ -42,7 +42,7 @@ pub use control::{ControlLoop, ControlLoopOptions};
 pub use data_binding::{DataBinding, DataSlot};
 pub use error::{AppChangeError, AppReadError, ApplyError, NotFoundError};
 pub use external::{ExternalEndpoint, ExternalEndpoints};
-pub use jobs::{JobValues, Jobs, PreparedApply, RunningApps, unchanged_condition};
+pub use jobs::{JobValues, Jobs, PreparedApply, PreparedRebind, RunningApps, unchanged_condition};
 pub use mirror::{JobsMirror, MirroredApp, Versioned};
 pub use node_apps::NodeAppsWatch;
 pub use plan::{ApplyPlan, PlanChange, PlanRow, PlanTarget, PlannedRollout, ValueKind, ValueRow};

@@ -249,11 +249,11 @@ impl ServiceStatus {
     /// Returns whether the service has failed so often in a row that a command should stop waiting.
     #[must_use]
     pub fn keeps_failing(&self) -> bool {
+        // The rollout decides: its new version may be the fix for a failing stable one.
+        if self.rollout.as_ref().is_some_and(|rollout| rollout.stable_version.is_some()) {
+            return false;
+        }
         self.instances.iter().any(|report| {
-            // The rollout decides about failures of its new version.
-            if self.rollout.iter().any(|it| it.canary_instances.contains(&report.instance.id)) {
-                return false;
-            }
             let Instance { failures, not_before_ms, .. } = report.instance;
             // While an old instance still serves, only failures of the new version count.
             let is_down = report.status.as_ref().is_none_or(|s| s.pod_failure().is_some());

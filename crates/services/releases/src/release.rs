@@ -45,6 +45,10 @@ pub struct ReleaseSummary {
     pub differences: Vec<SettingDiff>,
     /// The number of all differences from the previous release.
     pub difference_count: usize,
+    /// If the change superseded or undid a rollout, the release before that rollout. The releases in
+    /// between have a version that was never promoted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stable_release: Option<u64>,
 }
 
 /// The kind of change that made a release.

@@ -26,6 +26,13 @@ pub fn target(
     let stable = rollout.stable_release.filter(is_kept).ok_or(
         "the stable version has no release; run `synod up` with the earlier manifest or a fix",
     )?;
+    let later = releases.iter().filter(|release| release.number > stable);
+    if let Some(proven) = later.filter_map(|it| it.stable_release).min().filter(|it| *it < stable) {
+        return Err(format!(
+            "release {stable} has a version of another service that was never promoted; run \
+             `synod rollback {proven}`, or deploy a fix"
+        ));
+    }
     let remedy = format!("run `synod rollback {stable}`, or deploy a fix");
     if service.has_local_data() {
         return Err(format!("the new version may have changed the service's volumes; {remedy}"));
@@ -54,7 +61,11 @@ pub fn restoring_apply(
     let overwritten = changed_programs(stable, &record.into(), None);
     let (mut app, mut builds, mut kept) = (stable.app.clone(), stable.builds.clone(), Vec::new());
     for (name, old) in &stable.app.services {
+        let runs_on_apply = old.kind == Kind::Task && old.schedule.is_none();
         let Some(new) = record.app.services.get(name) else {
+            if runs_on_apply || old.has_local_data() {
+                return Err(format!("that would start {name} again, which may change data"));
+            }
             if old.digests().next().is_none() && old.external.is_none()
                 || uses_caller_environment(old)
             {
@@ -66,7 +77,6 @@ pub fn restoring_apply(
         let has_environment = variable_sources(old) == variable_sources(new)
             || jobs.iter().any(|job| job.spec.name == *name && job.stable.is_some());
         let has_files = old.digests().next().is_some() || !overwritten.contains(name);
-        let runs_on_apply = old.kind == Kind::Task && old.schedule.is_none();
         if has_environment && has_files && !runs_on_apply && !new.has_local_data() {
             continue;
         }

@@ -17,11 +17,12 @@ pub fn default_target(app: &str, releases: &[ReleaseSummary]) -> Result<u64, Rel
     let mut remaining = releases.iter();
     let mut newest = u64::MAX;
     let target = loop {
-        match remaining.find(|release| release.number <= newest).map(|release| &release.cause) {
-            Some(ReleaseCause::Secret { .. }) => {}
+        let Some(release) = remaining.find(|release| release.number <= newest) else { break None };
+        match release.cause {
+            ReleaseCause::Secret { .. } => {}
             // Undoing a revert would deploy the version that failed.
-            Some(ReleaseCause::Rollback { to, failed_service: Some(_) }) => newest = *to,
-            _ => break remaining.next().map(|release| release.number),
+            ReleaseCause::Rollback { to, failed_service: Some(_) } => newest = to,
+            _ => break release.stable_release.or(remaining.next().map(|release| release.number)),
         }
     };
     target.ok_or_else(|| ReleaseError::NoEarlierRelease { app: app.to_owned() })

@@ -40,6 +40,8 @@ pub struct ReleaseDraft<'a> {
     pub bindings: &'a Bindings,
     /// The plan, if the change is an apply or a rollback.
     pub plan: Option<&'a ApplyPlan>,
+    /// See [`ReleaseSummary::stable_release`].
+    pub stable_release: Option<u64>,
 }
 
 impl ReleaseStore {
@@ -149,6 +151,7 @@ impl ReleaseDraft<'_> {
             changes: rows.filter(|row| row.change != PlanChange::Unchanged).cloned().collect(),
             differences: Vec::new(),
             difference_count: 0,
+            stable_release: self.stable_release,
         };
         let mut release = Release { summary, manifest: self.record.into() };
         if let Some(previous) = previous.map(AppSettings::from_release) {
@@ -163,7 +166,8 @@ impl ReleaseDraft<'_> {
 fn existing_release(record: &AppRecord, at_ms: u64) -> Release {
     let (note, bindings) = (&ChangeNote::new(None, None, at_ms), &Bindings::default());
     let cause = ReleaseCause::Existing;
-    ReleaseDraft { note, cause, record, previous: None, bindings, plan: None }.into_release(1, None)
+    ReleaseDraft { note, cause, record, previous: None, bindings, plan: None, stable_release: None }
+        .into_release(1, None)
 }
 
 fn abbreviate(differences: &[SettingDiff]) -> Vec<SettingDiff> {

@@ -53,6 +53,7 @@ fn draft<'a>(record: &'a AppRecord, bindings: &'a Bindings) -> ReleaseDraft<'a> 
         previous: None,
         bindings,
         plan: None,
+        stable_release: None,
     }
 }
 

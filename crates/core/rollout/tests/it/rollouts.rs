@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use synod_base::Xoshiro256;
-use synod_placement::{Job, ObservedInstance, Rollout, RolloutPhase};
-use synod_rollout::{StepDecision, StepSample, StepView, decide_step};
+use synod_placement::{Instance, Job, ObservedInstance, Rollout, RolloutPhase};
+use synod_rollout::{GateVerdict, StepDecision, StepSample, StepView, decide_step, evaluate};
+use synod_spec::{BasisPoints, Gate};
 
 use crate::{job, ready_instance, uniform};
 
@@ -34,6 +35,7 @@ fn roll_out(seed: u64, traffic: Traffic) -> Rollout {
     job.stable = Some(Box::new(Job { version: "old".into(), ..job.clone() }));
     job.rollout = Some(Rollout::new(1, job.spec.rollout.clone().unwrap()));
     let (instance, status) = ready_instance();
+    let stable = Instance { version: "old".into(), ..instance.clone() };
     let (mut progress, mut nodes) = (None, <[StepSample; 3]>::default());
     while let Some(rollout) = job.rollout.as_ref().filter(|rollout| rollout.phase.is_running()) {
         let (errors, delay) =
@@ -55,7 +57,8 @@ fn roll_out(seed: u64, traffic: Traffic) -> Rollout {
         nodes.iter().for_each(|node| sample.add(node));
         match decide_step(&StepView {
             job: &job,
-            instances: &[ObservedInstance { instance: &instance, status: Some(&status) }],
+            instances: &[&instance, &stable]
+                .map(|instance| ObservedInstance { instance, status: Some(&status) }),
             progress: progress.as_ref(),
             sample: &sample,
             silent_node: traffic.silent_node,
@@ -102,4 +105,13 @@ fn incomplete_sample_waits_until_the_deadline() {
     assert!(idle.starts_with("step 1 did not pass") && idle.contains("0 of the 500"), "{idle}");
     let silent = failure(Traffic { silent_node: Some("b"), ..EQUAL });
     assert!(silent.ends_with("node b has not reported its requests"), "{silent}");
+}
+
+#[test]
+fn outage_of_both_versions_does_not_pass() {
+    let mut sample = StepSample::default();
+    (0..5_000).for_each(|_| sample.stable.record(Duration::ZERO, true));
+    sample.canary = sample.stable.clone();
+    let gate = Gate { errors: Some(BasisPoints(100)), p99: None, requests: 500 };
+    assert!(matches!(evaluate(&gate, &sample, true), GateVerdict::Wait(_)));
 }

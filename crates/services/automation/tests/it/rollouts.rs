@@ -130,3 +130,57 @@ async fn blue_green_waits_for_an_operator_and_holds_back_dependents() {
     world.steps(15).await;
     assert_eq!(world.running(), "v1 v1 v1 web1 web1 web1 web1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn dependent_does_not_stay_down_during_a_rollout() {
+    let web =
+        |name: &str, n: u32| format!("[service.{name}]\nrun = '{name}{n}'\nneeds = ['api']\n");
+    let mut world = World::start(&(api("v1") + &web("web", 1))).await;
+    world.apply(&(api("v2") + &web("web", 2) + &web("added", 2))).await;
+    world.run_until("api", Observing).await;
+    world.crash = Some("web1");
+    world.steps(3).await;
+    assert_eq!(world.running(), "v1 v1 v1 v2 web2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn superseded_version_is_no_target_of_a_revert_or_rollback() {
+    let app = |version, web| api(version) + &api(web).replace("api", "web") + "needs = ['api']";
+    let mut world = World::start(&app("v1", "web1")).await;
+    world.faulty.push("web");
+    world.apply(&app("v2", "web1")).await;
+    world.apply(&app("v3", "web3")).await;
+    assert!(world.run_until("web", Halted).await.halt_reason.unwrap().contains("rollback 1"));
+    let releases = world.deployer.releases().list("shop").await.unwrap();
+    assert_eq!(default_target("shop", &releases).unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_and_stop_do_not_bypass_the_gate() {
+    let mut world = faulty_world(&api("v1")).await;
+    world.jobs.restart("shop", None).await.unwrap();
+    assert_eq!(world.apply(&api("v2")).await.rollouts.len(), 1);
+    world.jobs.stop("shop", "api").await.unwrap();
+    world.steps(3).await;
+    world.apply(&api("v3")).await;
+    world.run_until("api", Reverted).await;
+    assert_eq!(world.running(), "v1 v1 v1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn revert_does_not_repeat_a_removed_migration() {
+    let mut world =
+        faulty_world(&(api("v1") + "[service.migrate]\nkind = 'task'\nrun = 'm'")).await;
+    world.apply(&api("v2")).await;
+    assert!(
+        world.run_until("api", Halted).await.halt_reason.unwrap().contains("start migrate again")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn fix_is_promoted_while_the_stable_version_is_down() {
+    let mut world = World::start(&api("v1")).await;
+    world.unready = Some("v1");
+    world.apply(&api("v2")).await;
+    world.run_until("api", Promoted).await;
+}

@@ -43,3 +43,10 @@ async fn each_occurrence_runs_once_although_leaders_change() {
     assert_eq!(Vec::from_iter(runs), [(3, RunOutcome::Succeeded), (4, RunOutcome::Succeeded)]);
     assert_eq!((status.instances.len(), status.exited_runs.len()), (0, 2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn arguments_that_a_shell_would_drop_are_refused() {
+    let world = World::start("[service.job]\nkind = 'task'\nrun = ['sh', '-c', './purge']").await;
+    let error = world.jobs.start_run("shop", "job", &["--dry-run".into()], 0).await.unwrap_err();
+    assert!(error.to_string().contains("would not pass the arguments on"), "{error}");
+}

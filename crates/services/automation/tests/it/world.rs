@@ -33,6 +33,8 @@ pub(crate) struct World {
     pub(crate) faulty: Vec<&'static str>,
     /// The command of an instance that crashes in the next step.
     pub(crate) crash: Option<&'static str>,
+    /// The command whose instances fail their readiness probe. Canaries then get all requests.
+    pub(crate) unready: Option<&'static str>,
     /// The commands of the running instances, by id.
     running: BTreeMap<String, String>,
     store: Arc<dyn Store>,
@@ -96,6 +98,7 @@ impl World {
             starts: Vec::new(),
             faulty: Vec::new(),
             crash: None,
+            unready: None,
             running: BTreeMap::new(),
             store,
             counters: Arc::default(),
@@ -177,7 +180,7 @@ impl World {
             let id = StepId { service: format!("shop/{name}"), rollout: id, step };
             let sample = reading.samples.entry(id).or_default();
             for _ in 0..self.rng.below(2_000) {
-                let is_canary = self.rng.chance(weight.0 * 100);
+                let is_canary = self.unready.is_some() || self.rng.chance(weight.0 * 100);
                 let errors =
                     if is_canary && self.faulty.contains(&&*name) { 100_000 } else { 1_000 };
                 let version = if is_canary { &mut sample.canary } else { &mut sample.stable };
@@ -198,6 +201,9 @@ impl World {
             (command == "broken").then_some(3)
         } else {
             let command = self.running.get(&instance.id)?;
+            if self.unready == Some(command) {
+                return Some(InstanceStatus { ready: false, ..status.clone()? });
+            }
             let crash = self.crash.take_if(|crash| crash == command).map(|_| 3);
             Some(crash.or((job.spec.kind == Kind::Task).then_some(0))?)
         };

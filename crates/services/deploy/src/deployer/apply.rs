@@ -128,7 +128,8 @@ impl PendingChange<'_> {
         bindings: &Bindings,
     ) -> Result<Option<ApplyPlan>, DeployError> {
         let failed_service = self.failed_service.clone();
-        let PreparedApply { mut plan, txn, record, previous, changes_app, .. } = prepared;
+        let PreparedApply { mut plan, txn, record, previous, changes_app, stable_release, .. } =
+            prepared;
         self.extend(txn);
         if changes_app || plan.values.iter().any(ValueRow::is_changed) {
             let draft = ReleaseDraft {
@@ -140,6 +141,7 @@ impl PendingChange<'_> {
                 previous: previous.as_deref(),
                 bindings,
                 plan: Some(&plan),
+                stable_release,
             };
             plan.release = Some(self.add_release(draft).await?);
         }

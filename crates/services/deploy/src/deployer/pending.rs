@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 
 use synod_config::{ConfigError, ConfigVersion, PreparedConfig};
 use synod_controller::ChangeNote;
-use synod_jobs::{AppRecord, ReleaseContext, RunningApps};
+use synod_jobs::{AppRecord, PreparedRebind, ReleaseContext, RunningApps};
 use synod_placement::{ConfigBinding, SecretBinding};
 use synod_releases::{ReleaseCause, ReleaseDraft};
 use synod_secrets::SecretError;
@@ -199,7 +199,7 @@ impl<'a> PendingChange<'a> {
         cause: ReleaseCause,
     ) -> Result<(), DeployError> {
         let release = self.release_context(&record.app, None).await?;
-        let (txn, services) = self
+        let PreparedRebind { txn, services, stable_release } = self
             .deployer
             .jobs
             .prepare_rebind(record, &values.for_jobs(&record.app)?, &release)
@@ -216,6 +216,7 @@ impl<'a> PendingChange<'a> {
             previous: None,
             bindings,
             plan: None,
+            stable_release,
         })
         .await?;
         Ok(())

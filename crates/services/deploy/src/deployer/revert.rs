@@ -3,7 +3,7 @@
 use synod_config::ConfigError;
 use synod_controller::ChangeNote;
 use synod_jobs::ApplyError;
-use synod_placement::{Job, RolloutPhase};
+use synod_placement::{Job, Rollout, RolloutPhase};
 use synod_releases::{ReleaseError, revert};
 use synod_secrets::SecretError;
 use synod_store::BoxFuture;
@@ -64,7 +64,12 @@ impl Deployer {
                 return Ok(RevertOutcome::Impossible(format!("{reason}; {remedy}")));
             }
         };
-        let mut message = format!("the rollout of {service} failed");
+        let outcome = if rollout.failure.as_deref() == Some(Rollout::ABORTED) {
+            "was aborted"
+        } else {
+            "failed"
+        };
+        let mut message = format!("the rollout of {service} {outcome}");
         if !kept.is_empty() {
             message += &format!("; not reverted: {}", kept.join(", "));
         }

@@ -74,7 +74,7 @@ impl AppPlanner<'_> {
         let view = JobView {
             job,
             instances,
-            awaits_rollout: state.rollout_dependency(service).is_some(),
+            awaits_rollout: predates_rollout_of_dependency(state, service),
             must_release_data: task_needs_data(state, &job.spec, &needs),
             port_holders: ports::port_holders(state, job),
             ports_to_release: ports::ports_to_release(state, service),
@@ -162,6 +162,13 @@ fn placement<'a>(state: &MirroredApp, action: &'a ReconcileAction) -> Option<(u3
         ReconcileAction::Run { id, node } => Some((state.instances.get(id)?.value.slot, node)),
         _ => None,
     }
+}
+
+/// A rollout's id is the revision before its start.
+fn predates_rollout_of_dependency(state: &MirroredApp, service: &str) -> bool {
+    let rollout =
+        state.rollout_dependency(service).and_then(|name| state.jobs[name].value.open_rollout());
+    rollout.is_some_and(|rollout| state.jobs[service].created.get() <= rollout.id)
 }
 
 /// Returns the services that must exit before `service` may stop.

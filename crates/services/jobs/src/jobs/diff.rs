@@ -324,7 +324,9 @@ fn diff_service(
         }
         JobState::Run => {
             fields.extend(other_changes);
-            PlanChange::Update { fields, restarts: version_changed || is_outdated }
+            // An update replaces no run of a scheduled task.
+            let restarts = (version_changed || is_outdated) && spec.schedule.is_none();
+            PlanChange::Update { fields, restarts }
         }
         JobState::Stop => {
             fields.extend(other_changes);

@@ -12,7 +12,7 @@ use super::rollout_start::{ChangeKind, JobChange};
 use super::{AppTxn, Jobs, daemons, unchanged_condition};
 use crate::keys::{self, CorruptValueError};
 use crate::version::version;
-use crate::{AppRecord, AppState, ApplyError, ApplyParams, ApplyPlan, ReleaseContext};
+use crate::{AppRecord, AppState, ApplyError, ApplyParams, ApplyPlan, MirroredApp, ReleaseContext};
 
 /// The configurations and secrets of one job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,8 +33,20 @@ pub struct PreparedApply {
     pub previous: Option<Arc<AppRecord>>,
     /// Whether the manifest, a build or the desired instances change.
     pub changes_app: bool,
+    /// The oldest stable release of the rollouts that the apply supersedes or undoes.
+    pub stable_release: Option<u64>,
     /// The jobs that `txn` writes.
     pub jobs: Vec<Job>,
+}
+
+/// New values for an app's jobs, which are not committed yet.
+#[derive(Debug)]
+pub struct PreparedRebind {
+    pub txn: Txn,
+    /// The services that change.
+    pub services: Vec<String>,
+    /// As in [`PreparedApply`].
+    pub stable_release: Option<u64>,
 }
 
 /// The apps that are not being taken down.
@@ -87,8 +99,17 @@ impl Jobs {
         };
         let changes_app = old.is_none_or(|old| old.app != record.app || old.state != record.state)
             || jobs.iter().any(is_redeployed);
+        let stable_release = stable_release_of_replaced(&snapshot.state, &jobs);
         let previous = snapshot.state.record.map(|old| old.value);
-        Ok(PreparedApply { plan, txn: change.into(), record, previous, changes_app, jobs })
+        Ok(PreparedApply {
+            plan,
+            txn: change.into(),
+            record,
+            previous,
+            changes_app,
+            stable_release,
+            jobs,
+        })
     }
 
     /// Saves the environments that the changed jobs refer to. They must be on disk before the jobs
@@ -143,10 +164,10 @@ impl Jobs {
         record: &AppRecord,
         values: &BTreeMap<String, JobValues>,
         release: &ReleaseContext,
-    ) -> Result<(Txn, Vec<String>), ApplyError> {
+    ) -> Result<PreparedRebind, ApplyError> {
         let snapshot = &self.read(&record.app.name).await?;
         let state = &snapshot.state;
-        let (mut change, mut services) = (AppTxn::default(), Vec::new());
+        let (mut change, mut jobs) = (AppTxn::default(), Vec::new());
         for (name, JobValues { bindings, digest }) in values {
             let old = state.jobs.get(name).filter(|old| old.value.bindings != *bindings);
             let Some(old) = old else { continue };
@@ -167,10 +188,23 @@ impl Jobs {
             let key = keys::job(&job.app, name);
             change.compares.push(unchanged_condition(key.clone(), old.revision));
             change.put(key, &job)?;
-            services.push(name.clone());
+            jobs.push(job);
         }
-        Ok((change.into(), services))
+        Ok(PreparedRebind {
+            txn: change.into(),
+            stable_release: stable_release_of_replaced(state, &jobs),
+            services: jobs.into_iter().map(|job| job.spec.name).collect(),
+        })
     }
+}
+
+fn stable_release_of_replaced(state: &MirroredApp, jobs: &[Job]) -> Option<u64> {
+    let replaced = jobs.iter().filter_map(|job| {
+        let open = state.jobs.get(&job.spec.name)?.value.open_rollout()?;
+        let continues = job.open_rollout().is_some_and(|new| new.id == open.id);
+        open.stable_release.filter(|_| !continues || job.state == JobState::Remove)
+    });
+    replaced.min()
 }
 
 impl AppTxn {

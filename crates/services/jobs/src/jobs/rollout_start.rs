@@ -84,8 +84,7 @@ impl JobChange<'_> {
     fn replace_version(&self, job: &mut Job) -> Option<String> {
         job.rollout = None;
         let earlier_stable = job.stable.take();
-        let is_running = self.old.state == JobState::Run && job.state == JobState::Run;
-        let policy = job.spec.rollout.clone().filter(|_| is_running)?;
+        let policy = job.spec.rollout.clone().filter(|_| self.old.state != JobState::Remove)?;
         let name = &self.old.spec.name;
         if let Some(reason) = self.reason_to_skip(job) {
             return Some(format!("service {name} is updated without a canary, because {reason}"));
@@ -109,7 +108,7 @@ impl JobChange<'_> {
     fn reason_to_skip(&self, job: &Job) -> Option<&'static str> {
         let (old, open) = (self.old, self.old.open_rollout());
         let instances = self.snapshot.state.instances_of(&old.spec.name);
-        let has_served = instances.iter().any(|it| it.is_current(old) && it.has_served());
+        let has_served = instances.iter().any(|it| it.is_running() && it.has_served());
         let is_rollback = matches!(self.kind, ChangeKind::Restore(_))
             && open.is_none_or(|open| self.restores_release_before(open));
         let cannot_overlap = old.spec.stops_first() || old.spec.place.per_node;
@@ -117,7 +116,7 @@ impl JobChange<'_> {
             (self.kind == ChangeKind::ApplyWithoutCanary, "of `--no-canary`"),
             (self.kind == ChangeKind::Save, "a saved file caused the update"),
             (is_rollback, "this is a rollback"),
-            (open.is_none() && !has_served, "its current version is not serving"),
+            (open.is_none() && !has_served, "it is not running"),
             (
                 cannot_overlap || job.spec.stops_first(),
                 "its instances must stop before new ones start",

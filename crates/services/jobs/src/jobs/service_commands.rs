@@ -74,7 +74,7 @@ impl Jobs {
             if rollout.phase.is_running() {
                 let current = progress.as_ref().filter(|progress| progress.belongs_to(&rollout));
                 rollout.reading = current.map(|progress| progress.reading.clone());
-                rollout.fail("it was aborted".to_owned());
+                rollout.fail(Rollout::ABORTED.to_owned());
                 job.set_rollout(rollout.clone());
             }
             Ok(rollout)
@@ -97,6 +97,10 @@ impl Jobs {
             }
             if !outdated.is_empty() {
                 return Err(format!("install a newer release on these nodes first: {outdated}"));
+            }
+            if !args.is_empty() && drops_first_argument(&job.spec.run_words()) {
+                let example = r#"run = ["sh", "-c", './program "$@"', "sh"]"#;
+                return Err(format!("its shell would not pass the arguments on; write {example}"));
             }
             let size: usize = args.iter().map(|arg| arg.len() + 1).sum();
             if size > ARGS_BYTES_MAX || args.iter().any(|arg| arg.contains('\0')) {
@@ -168,6 +172,12 @@ pub(super) fn restart_in_rollout(job: &mut Job) -> Result<(), AppChangeError> {
     stable.manual_restart_nonce = stable.restart_nonce;
     job.manual_restart_nonce = stable.restart_nonce;
     Ok(())
+}
+
+/// After `sh -c SCRIPT`, the next argument only becomes the script's `$0`.
+fn drops_first_argument(run: &[String]) -> bool {
+    matches!(run, [shell, flags, script]
+        if shell.ends_with("sh") && flags.starts_with('-') && flags.ends_with('c') && !script.contains("$0"))
 }
 
 fn open_rollout(job: &Job) -> Result<Rollout, String> {

@@ -41,6 +41,8 @@ impl fmt::Display for PlannedRollout {
                 limit.iter().try_for_each(|limit| write!(f, "{name} at most {limit}{above}, "))?;
             }
             write!(f, "over at least {} requests", gate.requests)?;
+        } else {
+            f.write_str("\n    no gate: errors and latency are not checked")?;
         }
         write!(f, "\n    deadline: {} for each step", format_duration(policy.deadline))
     }
