@@ -295,6 +295,8 @@ impl AppWatcher {
                 }
                 waited = deadline.elapsed() => {
                     let message = format!("{} is not ready after {waited}", self.app);
+                    let has_rollout = last_status.iter().flat_map(|it| &it.services).any(is_advancing);
+                    let hint = if has_rollout { rollouts::TIMEOUT_HINT } else { hint };
                     let message = match &last_status {
                         Some(status) => self.unready_error(status, &message, hint).await?.message,
                         None => message,

@@ -9,8 +9,8 @@ use synod_api::PromoteBody;
 use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::rollout_text::report;
 use synod_cli_session::rollout_tracker::{
-    RolloutTracker, awaiting_promotion, describe_revert, is_advancing, open_rollout,
-    promotion_hints,
+    RolloutTracker, awaiting_promotion, check_halted_needs, describe_revert, is_advancing,
+    open_rollout, promotion_hints,
 };
 use synod_cli_session::wait::WaitArgs;
 use synod_cli_session::{CliSession, run_app_command};
@@ -150,6 +150,9 @@ async fn follow(target: &ServiceTarget<'_>) -> Result<Option<Failure>> {
                 app.app,
                 service.name
             );
+        }
+        if let Err(failure) = check_halted_needs(&app, |service| target.is_selected(service)) {
+            return Ok(Some(Some(failure)));
         }
         let paused = awaiting_promotion(&app);
         let mut others = status.services.iter().filter(|it| !paused.contains(&&*it.name));

@@ -99,7 +99,7 @@ async fn execute(session: &CliSession, args: &TaskArgs) -> Result<Exit> {
             let ended = wait_for_run(&target, run.number, |_| false);
             match wait.deadline() {
                 Some(deadline) => {
-                    report(&target, wait_within(deadline, HISTORY_COMMAND, ended).await?)?
+                    report(&target, wait_within(deadline, HISTORY_COMMAND, ended).await?)?;
                 }
                 None => target.print_json(&response)?,
             }

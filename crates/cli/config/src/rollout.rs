@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use synod_cli_session::CliSession;
 use synod_cli_session::rollout_tracker::{
-    RolloutTracker, awaiting_promotion, is_advancing, promotion_hints,
+    RolloutTracker, awaiting_promotion, check_halted_needs, is_advancing, promotion_hints,
 };
 pub(crate) use synod_cli_session::wait::WaitArgs;
 use synod_jobs::{AppStatus, ServiceStatus};
@@ -57,17 +57,21 @@ pub(crate) async fn wait_for_rollout(
         let apps = tokio::select! {
             biased;
             () = interrupts.next() => break (FailureKind::Interrupted, "interrupted".to_owned()),
-            apps = session.with_retry(async || affected_services(target, changed).await) => match apps {
+            apps = session.with_retry(async || affected_apps(target, changed).await) => match apps {
                 Ok(apps) => apps,
                 Err(error) => break (kind_of(&error), format!("cannot tell whether the instances have the change: {error:#}")),
             },
             waited = deadline.elapsed() => break (FailureKind::TimedOut, format!("the change is not complete after {waited}")),
         };
         pending.clear();
-        for status in &apps {
+        let is_affected = |service: &ServiceStatus| uses_value(service, &target.app, changed);
+        for app in &apps {
+            let mut status = app.clone();
+            status.services.retain(is_affected);
             let tracker = trackers.entry(status.app.clone()).or_default();
-            check_rollouts(session, target, changed, tracker, status).await?;
-            let paused = awaiting_promotion(status);
+            check_rollouts(session, target, changed, tracker, &status).await?;
+            check_halted_needs(app, is_affected)?;
+            let paused = awaiting_promotion(app);
             let services = status.services.iter().filter(|it| !paused.contains(&&*it.name));
             pending.extend(services.filter_map(check_service));
         }
@@ -121,30 +125,28 @@ async fn check_rollouts(
     failure.map_or(Ok(()), |failure| Err(failure.into()))
 }
 
-/// Returns the status of each app, with only the services that use `changed`.
-async fn affected_services(
-    target: &TargetApp,
-    changed: ChangedValue<'_>,
-) -> Result<Vec<AppStatus>> {
-    let apps = match changed {
-        ChangedValue::Config { apps, .. } => apps,
-        ChangedValue::Secret(_) => std::slice::from_ref(&target.app),
-    };
-    let is_affected = |service: &ServiceStatus| match changed {
+fn uses_value(service: &ServiceStatus, owner: &str, changed: ChangedValue<'_>) -> bool {
+    match changed {
         ChangedValue::Config { name, .. } => service
             .bindings
             .configs
             .values()
-            .any(|config| config.app == target.app && config.name == name),
+            .any(|config| config.app == owner && config.name == name),
         ChangedValue::Secret(name) => service.bindings.secrets.contains_key(name),
+    }
+}
+
+async fn affected_apps(target: &TargetApp, changed: ChangedValue<'_>) -> Result<Vec<AppStatus>> {
+    let apps = match changed {
+        ChangedValue::Config { apps, .. } => apps,
+        ChangedValue::Secret(_) => std::slice::from_ref(&target.app),
     };
     let mut statuses = Vec::new();
     for app in apps {
-        let mut status = match target.client.app(app).show().await {
+        let status = match target.client.app(app).show().await {
             Err(error) if kind_of(&error) == FailureKind::NotFound => continue,
             status => status?,
         };
-        status.services.retain(is_affected);
         statuses.push(status);
     }
     Ok(statuses)

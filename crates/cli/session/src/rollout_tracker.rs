@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use synod_client::AdminClient;
 use synod_jobs::{AppStatus, ApplyPlan, ServiceStatus};
 use synod_operation::{Failure, FailureKind};
-use synod_placement::{Desired, JobState, Rollout, RolloutPhase};
+use synod_placement::{Desired, Instance, JobState, Rollout, RolloutPhase};
 use synod_term::Terminal;
 
 use crate::rollout_text::{headline, report};
@@ -147,11 +147,40 @@ pub fn is_advancing(service: &ServiceStatus) -> bool {
 
 /// Returns the services whose rollout is paused, followed by those that wait for them.
 pub fn awaiting_promotion(status: &AppStatus) -> Vec<&str> {
-    let mut names: Vec<&str> = paused(status).collect();
+    with_waiting_dependents(status, paused(status).collect())
+}
+
+/// Fails if the update of a selected service waits for a halted rollout, which only an operator ends.
+pub fn check_halted_needs(
+    status: &AppStatus,
+    is_selected: impl Fn(&ServiceStatus) -> bool,
+) -> Result<(), Failure> {
+    for need in &status.services {
+        let Some(halted) = open_rollout(need).filter(|it| it.phase == RolloutPhase::Halted) else {
+            continue;
+        };
+        let waiting = with_waiting_dependents(status, vec![&need.name]);
+        let mut selected = status.services.iter().filter(|service| is_selected(service));
+        if let Some(service) = selected.find(|service| waiting[1..].contains(&&*service.name)) {
+            let message = format!(
+                "the change of {}/{} is stored, and waits for {}: {}",
+                status.app,
+                service.name,
+                need.name,
+                halted.describe()
+            );
+            return Err(Failure::new(FailureKind::Failed, message));
+        }
+    }
+    Ok(())
+}
+
+fn with_waiting_dependents<'a>(status: &'a AppStatus, mut names: Vec<&'a str>) -> Vec<&'a str> {
+    let is_waiting = |it: &Instance| it.desired == Desired::Hold && it.failures == 0;
     while let Some(dependent) = status.services.iter().find(|service| {
         !names.contains(&&*service.name)
             && service.needs.iter().any(|need| names.contains(&&*need.service))
-            && service.instances.iter().any(|report| report.instance.desired == Desired::Hold)
+            && service.instances.iter().any(|report| is_waiting(&report.instance))
     }) {
         names.push(&dependent.name);
     }

@@ -178,9 +178,12 @@ pub(crate) fn open_map<'a>(
 }
 
 /// Keys of other tools, and their Synod equivalents.
-const OTHER_TOOL_KEYS: [(&str, &str); 9] = [
+const OTHER_TOOL_KEYS: [(&str, &str); 13] = [
+    ("autoscale", "instances"),
+    ("canary", "update"),
     ("cmd", "run"),
     ("command", "run"),
+    ("cron", "schedule"),
     ("cwd", "dir"),
     ("depends_on", "needs"),
     ("environment", "env"),
@@ -188,6 +191,7 @@ const OTHER_TOOL_KEYS: [(&str, &str); 9] = [
     ("replicas", "instances"),
     ("scale", "instances"),
     ("working_dir", "dir"),
+    ("zone", "timezone"),
 ];
 
 fn check_key(reader: &ManifestReader<'_>, entry: &TomlEntry, keys: &SectionKeys) {

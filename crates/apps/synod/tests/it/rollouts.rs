@@ -64,6 +64,7 @@ fn wait_for_event(home: &TestHome, text: &str) -> String {
 fn gate_reverts_bad_code_and_promotes_good_code() {
     let home = start(GATED);
     write_code(&home, "v2-bad");
+    check(&home, "synod up --plan", 0, &["step 1: 50% of requests for 1s"]);
     let parts = ["was reverted", "100% (", "stable + 30%", "the revert is release 3"];
     let error = with_load(&home, || check(&home, "synod up --detach", 1, &parts).stderr());
     let trace_command = error.split('`').find(|part| part.starts_with("synod trace")).unwrap();
@@ -85,7 +86,9 @@ fn gate_reverts_bad_code_and_promotes_good_code() {
 
 #[test]
 fn gate_reverts_bad_config_and_halts_on_bad_secret() {
-    let home = start(GATED);
+    let front = "[config.front]\nformat = 'yaml'\nvalue = 'mode: a'\n\
+                 [service.front]\nrun = 'sleep 1000'\nneeds = ['web']\nenv.MODE = '${config.front.mode}'";
+    let home = start(&format!("{GATED}\n{front}"));
     with_load(&home, || {
         check(&home, "synod config set main.mode bad", 1, &["was reverted", "synod trace show"]);
         check(&home, "synod config get main.mode", 0, &["fine"]);
@@ -95,6 +98,7 @@ fn gate_reverts_bad_config_and_halts_on_bad_secret() {
     check(&home, "synod why web", 0, &["has a halted rollout"]);
     assert!(admin(&home, "/metrics").contains(r#"service="web",phase="halted"} 1"#));
     check(&home, "synod rollout promote", 4, &["--full"]);
+    check(&home, "synod config set front.mode b", 1, &["roll/front is stored, and waits for web"]);
 }
 
 #[test]

@@ -9,6 +9,9 @@ use synod_operation::Failure;
 
 use super::{AppWatcher, pending_reloads};
 
+pub(super) const TIMEOUT_HINT: &str =
+    "the rollout continues; `synod rollout status` shows what it waits for";
+
 impl AppWatcher {
     /// Prints the progress of rollouts. Fails once for each that was reverted, halted or superseded.
     pub(super) async fn check_rollouts(&mut self, status: &AppStatus) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde::Serialize;
 use serde_json::json;
 use synod_jobs::ServiceStatus;
-use synod_placement::{RunOutcome, TaskRun, TaskRuns};
+use synod_placement::{JobState, RunOutcome, TaskRun, TaskRuns};
 use synod_spec::{Kind, TaskSchedule};
 use synod_term::{Table, format_time_ms, printable};
 
@@ -92,7 +92,10 @@ pub(super) fn describe_run(run: &TaskRun) -> String {
 fn describe_schedule(task: &ServiceStatus) -> Option<String> {
     let TaskSchedule { cron, zone, .. } = task.schedule.as_ref()?;
     let Some(cron) = cron else { return Some("starts only with `synod run`".to_owned()) };
-    let next = task.runs.next_ms.map(|ms| format!(", next at {}", format_time_ms(ms)));
+    if task.desired != JobState::Run {
+        return Some(format!("is stopped, which suspends its schedule \"{cron}\""));
+    }
+    let next = task.runs.next_ms.map(|ms| format!(", next at {} local time", format_time_ms(ms)));
     Some(format!("is scheduled for \"{cron}\" ({zone}){}", next.unwrap_or_default()))
 }
 

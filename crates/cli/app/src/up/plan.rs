@@ -16,7 +16,8 @@ use synod_deploy::{DeployError, DeployRequest, Deployer};
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_http::change_notes;
 use synod_jobs::{
-    ApplyError, ApplyParams, ApplyPlan, Jobs, PlanChange, PlanRow, PlanTarget, ValueKind, ValueRow,
+    ApplyError, ApplyParams, ApplyPlan, Jobs, PlanChange, PlanRow, PlanTarget, PlannedRollout,
+    ValueKind, ValueRow,
 };
 use synod_operation::{Failure, FailureKind};
 use synod_sagas::Sagas;
@@ -67,14 +68,29 @@ pub(super) async fn run(
     };
     plan.ignored_variables.retain(|name| !referenced_variables.contains(name));
     let mut text = format!("{plan:#}");
+    let may_change = !stale_builds.is_empty() || !image_steps.is_empty();
     for (service, command) in stale_builds {
         text.push_str(&format!(
             "\n  build {service} first, and replace it if its output changes: {command}"
         ));
     }
     text.extend(image_steps.iter().map(|step| format!("\n  {step}")));
+    if may_change && !args.skips_canary(&app) {
+        text.extend(possible_rollouts(&app, &plan).map(|it| format!("\n  if it changes, {it}")));
+    }
     terminal.print(&text)?;
     Ok(Exit::Success)
+}
+
+/// Returns the rollouts that start only if a build or a pull changes their service.
+fn possible_rollouts(app: &App, plan: &ApplyPlan) -> impl Iterator<Item = PlannedRollout> {
+    app.services.iter().filter_map(|(name, service)| {
+        let change = &plan.service(name)?.change;
+        let stays =
+            matches!(change, PlanChange::Unchanged | PlanChange::Update { restarts: false, .. });
+        let policy = service.rollout.clone().filter(|_| stays)?;
+        Some(PlannedRollout { service: name.clone(), id: 0, policy })
+    })
 }
 
 /// Gets the plan from the daemon, or else from its store. Starting a daemon would start every

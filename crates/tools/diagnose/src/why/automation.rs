@@ -60,8 +60,14 @@ async fn reverted_rollout(
         command: Some(format!("synod release ls --app {app}")),
     });
     let problem = format!("was reverted: {}", rollout.failure.as_ref()?);
-    let remedy = "fix the new version, and deploy it again".to_owned();
-    Some(cause(service, "rollout-reverted", &problem, reasons, remedy))
+    let remedy = match problem.contains("the gate needs") {
+        true => {
+            "deploy it again with more traffic, larger steps, a longer `update.deadline` or a \
+                 lower `gate.requests`; `synod up --no-canary` skips the gate"
+        }
+        false => "fix the new version, and deploy it again",
+    };
+    Some(cause(service, "rollout-reverted", &problem, reasons, remedy.to_owned()))
 }
 
 fn failure_evidence(service: &ServiceStatus, rollout: &Rollout) -> Vec<Reason> {
