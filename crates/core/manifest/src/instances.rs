@@ -9,8 +9,8 @@ use crate::defaults;
 use crate::percentage::read_percentage;
 use crate::policy::parse_limit;
 use crate::reader::ManifestReader;
-use crate::rollout::takes_requests;
 use crate::section::{ManifestSection, SectionKeys};
+use crate::update::takes_requests;
 
 const AUTOSCALE_KEYS: SectionKeys =
     SectionKeys::new(&["cpu", "lag", "max", "min", "requests", "window"]);

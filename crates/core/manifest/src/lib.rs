@@ -43,7 +43,6 @@ mod reference;
 mod resilience;
 mod resources;
 mod retention;
-mod rollout;
 mod route;
 mod saga;
 mod saga_json;

@@ -10,8 +10,12 @@ use synod_toml::TomlNode;
 
 use crate::defaults;
 use crate::reader::ManifestReader;
-use crate::rollout::read_rollout;
 use crate::section::{ManifestSection, SectionKeys};
+
+use rollout::read_rollout;
+pub(crate) use rollout::takes_requests;
+
+mod rollout;
 
 pub(crate) const UPDATE_KEYS: SectionKeys = SectionKeys::new(&[
     "blue_green",
@@ -62,7 +66,7 @@ const ORDER_HELP: &str = "\"start-first\" replaces an instance when the new one 
     \"stop-first\" before the new one starts";
 
 /// Returns the reason that two instances cannot overlap in one slot, and a hint.
-pub(crate) fn start_first_conflict(service: &Service) -> Option<(String, &'static str)> {
+fn start_first_conflict(service: &Service) -> Option<(String, &'static str)> {
     if service.kind == Kind::Task {
         return Some(("a task never runs twice at once".to_owned(), "remove update"));
     }

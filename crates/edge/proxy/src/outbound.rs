@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::ListenerCounters;
 use crate::balancer::PickedEndpoint;
+use crate::counted_attempt::CountedAttempt;
 use crate::downstream::Downstream;
 use crate::expect_continue::forward_interim_responses;
 use crate::hold::{AttemptError, HoldWaiter, RetryWindow, take_hold_timeout};
@@ -21,7 +22,6 @@ use crate::proxy_state::ProxyState;
 use crate::request_body::{BodyReplay, RequestBody};
 use crate::request_state::RequestState;
 use crate::resilience::{ResilientCall, effective_status};
-use crate::rollout::CountedAttempt;
 use crate::route_match::RouteMatch;
 use crate::sanitize::parse_host;
 use crate::spans::RequestInfo;

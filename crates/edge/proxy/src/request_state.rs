@@ -11,13 +11,13 @@ use hyper::body::Incoming;
 use synod_mesh::MeshIdentity;
 use synod_routing::{EndpointAddress, ErrorCause, RequestHost, is_grpc, is_local_caller};
 
+use crate::counted_attempt::CountedAttempt;
 use crate::downstream::Downstream;
 use crate::error_response::ErrorResponseOptions;
 use crate::link::ReaderLink;
 use crate::mesh::MeshPass;
 use crate::request_body::{RequestBody, UploadProgress};
 use crate::response_policies::ResponsePolicies;
-use crate::rollout::CountedAttempt;
 use crate::route_match::RouteMatch;
 use crate::spans::AttemptSummary;
 use crate::traffic::{RouteCounters, is_failure};

@@ -10,6 +10,7 @@ use http::{HeaderValue, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
+use crate::counted_attempt::CountedAttempt;
 use crate::counters::GaugeGuard;
 use crate::deadline::RequestDeadline;
 use crate::drain_timer::DrainTimer;
@@ -20,7 +21,6 @@ use crate::mesh::{REVOKED_MESSAGE, Revocation};
 use crate::policy_chain::ConcurrencyPermit;
 use crate::pool::ConnectionLease;
 use crate::request_body::UploadProgress;
-use crate::rollout::CountedAttempt;
 use crate::trailer_writer::{TrailerSlot, filter_frame};
 use crate::truncation::TruncationReporter;
 

@@ -1,10 +1,8 @@
 //! Counts the requests to each version of a rollout, for its gate.
 
-mod attempt;
 mod counters;
 mod samples;
 
-pub(crate) use attempt::CountedAttempt;
 pub use counters::RolloutReport;
 pub(crate) use counters::{RolloutCounters, StepCounter};
 pub use samples::RolloutSamples;

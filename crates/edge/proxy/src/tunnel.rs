@@ -11,12 +11,12 @@ use synod_task::{TaskKind, Tasks};
 use tokio::io::{Interest, Ready, copy_bidirectional};
 use tokio::net::TcpStream;
 
+use crate::counted_attempt::CountedAttempt;
 use crate::downstream::ListenerContext;
 use crate::hold::{AttemptError, HoldWaiter};
 use crate::mesh::{MeshPass, Revocation};
 use crate::node_tunnel::UpstreamStream;
 use crate::pool::CheckoutError;
-use crate::rollout::CountedAttempt;
 use crate::snapshot::ConfigSnapshot;
 
 const TUNNEL_TASK: TaskKind = TaskKind::transient("proxy-tunnel");

@@ -24,11 +24,11 @@ pub(crate) type StepCounter = Mutex<StepCounts>;
 
 #[derive(Debug, Default)]
 pub(crate) struct StepCounts {
-    pub(super) sample: StepSample,
-    pub(super) failed_span: Option<RequestSpan>,
-    pub(super) slow_span: Option<RequestSpan>,
+    pub(crate) sample: StepSample,
+    pub(crate) failed_span: Option<RequestSpan>,
+    pub(crate) slow_span: Option<RequestSpan>,
     /// The canary's highest latency in the whole step.
-    pub(super) slowest: Duration,
+    pub(crate) slowest: Duration,
 }
 
 impl RolloutCounters {

@@ -4,11 +4,11 @@ use synod_spec::{BasisPoints, Gate, Protocol, RolloutPolicy, Service};
 use synod_text::format_duration;
 use synod_toml::{NodeValue, TomlNode};
 
+use super::start_first_conflict;
 use crate::defaults;
 use crate::percentage::read_percentage;
 use crate::reader::{ManifestReader, one_or_many};
 use crate::section::{ManifestSection, SectionKeys};
-use crate::update::start_first_conflict;
 
 const GATE_KEYS: SectionKeys = SectionKeys::new(&["errors", "p99", "requests"]);
 const PROMOTIONS: [(&str, bool); 2] = [("auto", false), ("manual", true)];

@@ -1,4 +1,4 @@
-//! Counts one attempt to reach an instance.
+//! Counts one attempt to reach an instance, for the gate of a rollout.
 //!
 //! An attempt counts when its response starts, because a stream may outlast the step. A later
 //! failure adds only the error. An attempt that is dropped without an outcome does not count.
@@ -13,10 +13,10 @@ use synod_rollout::{StepSample, VersionSample};
 use synod_routing::EndpointVersion;
 use tokio::time::Instant;
 
-use super::StepCounter;
 use crate::RequestSpan;
 use crate::balancer::PickedEndpoint;
 use crate::error_headers::GRPC_STATUS;
+use crate::rollout::StepCounter;
 use crate::route_match::RouteMatch;
 use crate::spans::{AttemptSummary, RequestInfo, SpanOutcome};
 use crate::traffic::{RouteCounters, is_failure};
