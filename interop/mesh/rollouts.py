@@ -20,7 +20,9 @@ from mesh_case import GATEWAY_PORT, MeshCase
 # `order` calls `stock` for its goods, and passes on the text of an error.
 PATHS = {"mail": "/", "order": "/api/goods", "order-next": "/api/goods", "payment": "/receipts/1", "shipping": "/",
          "stock": "/goods", "tally": "/"}
-TARGETS = [*((f"{service}.shop.localhost", path) for service, path in PATHS.items()), ("shop.localhost", "/")]
+# The gateway repeats a failed GET on another instance, but not a POST.
+BODIES = {"/api/login": '{"name": "load"}'}
+TARGETS = [*((f"{service}.shop.localhost", path) for service, path in PATHS.items()), ("shop.localhost", "/api/login")]
 CONNECTIONS_PER_NODE = 2
 
 
@@ -62,7 +64,8 @@ class Rollouts(MeshCase):
             for host, path in itertools.takewhile(lambda _: not self.done.is_set(), itertools.cycle(TARGETS)):
                 may_be_broken = self.has_broken_release
                 try:
-                    connection.request("GET", path, headers={"Host": host})
+                    headers = {"Host": host, "Content-Type": "application/json"}
+                    connection.request("POST" if path in BODIES else "GET", path, BODIES.get(path), headers)
                     response = connection.getresponse()
                     body = response.read().decode()
                     is_expected = may_be_broken and "broken release" in body

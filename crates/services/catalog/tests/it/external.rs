@@ -24,7 +24,8 @@ async fn declare(fixture: &Fixture, tables: &str) {
     let app = synod_manifest::parse(&text, "/app.toml".as_ref(), &Default::default()).unwrap();
     assert_eq!(synod_jobs::format::required_format(&app) == 8, tables.contains("external"));
     let (builds, sources, orphan_after_ms, force, on_save) = Default::default();
-    let params = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
+    let params =
+        ApplyParams { app, builds, sources, orphan_after_ms, force, on_save, skip_canary: false };
     Jobs::new(fixture.store.clone()).apply(&params).await.unwrap();
 }
 

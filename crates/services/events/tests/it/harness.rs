@@ -125,7 +125,15 @@ impl EventsHarness {
         let (builds, sources) = Default::default();
         let (orphan_after_ms, force, on_save) = (None, false, false);
         let app = self.app.clone();
-        let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
+        let apply = ApplyParams {
+            app,
+            builds,
+            sources,
+            orphan_after_ms,
+            force,
+            on_save,
+            skip_canary: false,
+        };
         Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("apply app");
         self.subscriptions.activate(&self.app).await.expect("activate subscriptions");
     }

@@ -147,7 +147,15 @@ impl SagaTestApp {
     pub(crate) async fn apply(&self, app: App) {
         let (builds, sources) = Default::default();
         let (orphan_after_ms, force, on_save) = (None, false, false);
-        let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
+        let apply = ApplyParams {
+            app,
+            builds,
+            sources,
+            orphan_after_ms,
+            force,
+            on_save,
+            skip_canary: false,
+        };
         Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("apply the manifest");
     }
 
