@@ -63,6 +63,14 @@ spring_payment() {
             -DoutputDirectory=. -Dmdep.stripVersion
 }
 
+# ZooKeeper, Curator and Dubbo go to lib/, and the suite's programs to classes/.
+zookeeper_programs() {
+    mvn --batch-mode --quiet --file "$here/zookeeper/java/pom.xml" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+        -DincludeScope=runtime -DoutputDirectory="$PWD/lib" &&
+        javac -Xlint:all,-path,-classfile -Werror -proc:none -cp 'lib/*' -d classes "$here"/zookeeper/java/*.java
+}
+
 go_stock() {
     cp -r "$here/polyglot/stock/." . && CGO_ENABLED=0 go build -buildvcs=false
 }
@@ -91,6 +99,7 @@ fetch python-etcd3-tests tests etcd3==0.12.0
 fetch python-aetcd packages aetcd==1.0.0 pytest==9.0.3 pytest-asyncio==1.3.0 pytest-mock==3.15.1
 fetch python-aetcd-tests tests aetcd==1.0.0
 fetch rust-etcd-client rust_client
+fetch python-kazoo packages kazoo==2.11.0
 
 if ! command -v apt-get >/dev/null; then
     echo "Debian's etcdctl 3.4, Prometheus, Alertmanager, nginx, Pebble, Patroni, PostgreSQL, Redis and Chromium are left out: there is no apt-get" >&2
@@ -135,14 +144,17 @@ else
     [ -e "$templates/default.tmpl" ] || install -D -m 644 -t "$templates" "debian-alertmanager$templates"/*.tmpl
     fetch debian-nginx debian_package nginx
     fetch debian-pebble debian_package pebble
+    # Only for `zkCli.sh`, which the suite runs with the jars from Maven Central.
+    fetch debian-zookeeper debian_package zookeeper
 fi
 
 if hash mvn javac 2>/dev/null; then
     fetch spring spring_app spring
     fetch consul-spring spring_app consul/spring
     fetch spring-payment spring_payment
+    fetch zookeeper zookeeper_programs
 else
-    echo "The Spring Boot apps are left out: they need Maven and JDK 17 or later" >&2
+    echo "ZooKeeper and the Spring Boot apps are left out: they need Maven and JDK 17 or later" >&2
 fi
 
 if command -v go >/dev/null; then
