@@ -120,9 +120,9 @@ else
     command -v xfs_io >/dev/null || apt-get install -y -qq --no-install-recommends xfsprogs
     # The test of five machines captures their traffic.
     command -v tcpdump >/dev/null || apt-get install -y -qq --no-install-recommends tcpdump
-    # `dig`, and the library with which Patroni connects to Consul.
-    dpkg -s bind9-dnsutils python3-consul >/dev/null 2>&1 ||
-        apt-get install -y -qq --no-install-recommends bind9-dnsutils python3-consul
+    # `dig`, and the libraries with which Patroni connects to Consul and ZooKeeper.
+    dpkg -s bind9-dnsutils python3-consul python3-kazoo >/dev/null 2>&1 ||
+        apt-get install -y -qq --no-install-recommends bind9-dnsutils python3-consul python3-kazoo
     # The console tests run in Chromium.
     command -v chromium >/dev/null || { apt-get update -qq &&
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium fonts-inter; }

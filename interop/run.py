@@ -1,5 +1,5 @@
-"""Runs unmodified clients of etcd and Consul against clusters of three Synod members, a new one for each suite; and
-databases and web frameworks as services; and a browser on the console.
+"""Runs unmodified clients of etcd, Consul and ZooKeeper against clusters of three Synod members, a new one for each
+suite; and databases and web frameworks as services; and a browser on the console.
 
     python3 interop/run.py target/debug/synod target/clients [SUITE..]
 
@@ -64,6 +64,10 @@ def suites(synod, clients):
     tools = [Path(shutil.which(name) or name) for name in ("ip", "nsenter", "openssl", "setpriv")]
     yield "runbook", [new / "etcdctl", *tools], partial(runbook.run, synod, new / "etcdctl")
     yield "patroni", patroni_failover.needs(), partial(patroni_failover.run, synod)
+    needs = [clients / name for name in ("debian-zookeeper", "python-kazoo", "zookeeper")]
+    needs += [*patroni_failover.needs(), "/usr/lib/python3/dist-packages/kazoo"]
+    needs += [shutil.which(name) or name for name in ("ip", "java", "openssl")]
+    yield "zookeeper", needs, partial(zookeeper, synod, clients)
     yield from consul_suites(synod, clients)
     for version, tools in [("3.4", old), ("3.5", new)]:
         run = partial(walk.compare, synod, etcd, "etcdctl.sh", tools)
@@ -134,6 +138,11 @@ def consul_suites(synod, clients):
         **{name: [clients / "consul"] for name in ("differential", "cli", "moving", "prometheus", "traefik")},
     }.items():
         yield f"consul-{name}", [*needs, shutil.which("ip") or "ip"], partial(run, name)
+
+
+def zookeeper(synod, clients):
+    command = [sys.executable, Path(__file__).with_name("zookeeper") / "main.py", synod, clients]
+    return output_of(command, os.environ, 1200).splitlines()[-1]
 
 
 def containers(synod, nginx):

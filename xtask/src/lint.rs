@@ -12,13 +12,14 @@ use crate::outcome::CheckOutcome;
 use crate::{build, interop};
 
 /// The directories that mypy checks.
-const TYPED_PYTHON: [&str; 7] = [
+const TYPED_PYTHON: [&str; 8] = [
     "examples/hello/api",
     "examples/hello/web",
     "interop/balance",
     "interop/consul",
     "interop/kubernetes",
     "interop/mesh",
+    "interop/zookeeper",
     "testdata/released/0.2.0",
 ];
 
