@@ -114,9 +114,12 @@ fn diagnoses_services_urls_and_traces() {
     home.run(["logs", "--level", "loud"]).expect_code(2);
 
     home.run(["daemon", "stop"]).expect_code(0);
-    let offline = why(&home, &[]);
-    assert_eq!(offline[0]["rule"], "no-daemon");
-    assert!(offline.iter().any(|cause| cause["rule"] == "file-missing"), "{offline:#?}");
+    assert_eq!(why(&home, &[])[0]["rule"], "no-daemon");
+    // The daemon may have restarted `api` just before it stopped.
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !why(&home, &[]).iter().any(|cause| cause["rule"] == "file-missing") {
+        assert!(Instant::now() < deadline, "{:#?}", why(&home, &[]));
+    }
 }
 
 /// Two services without an SDK. `web` forwards requests to `stock`.
