@@ -1,6 +1,7 @@
 //! `synod server`: a member of the store, without apps, agent or gateway.
 
 mod discovery;
+mod zookeeper;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use synod_server::{ServerShutdown, budgets, force, identity};
 use synod_term::Exit;
 
 use self::discovery::DiscoveryArgs;
+use self::zookeeper::ZooKeeperArgs;
 
 /// Run one member of a store cluster.
 ///
@@ -75,6 +77,9 @@ pub struct ServerArgs {
 
     #[command(flatten)]
     discovery: DiscoveryArgs,
+
+    #[command(flatten)]
+    zookeeper: ZooKeeperArgs,
 
     /// The URLs at which clients reach this member [default: the --listen-client address]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
@@ -291,6 +296,7 @@ impl ServerArgs {
             listen_native,
             native_socket: self.native_socket.clone(),
             discovery: self.discovery.config(client_tls.is_some())?,
+            zookeeper: self.zookeeper.config(client_tls.is_some())?,
             bootstrap_mode: start,
             client_tls,
             peer_tls: self.peer_tls(),

@@ -149,7 +149,7 @@ macro_rules! integers {
     )*};
 }
 
-integers!(u8, u16, u32, u64, u128);
+integers!(i32, u8, u16, u32, u64, u128);
 
 impl Encode for bool {
     #[inline]

@@ -255,6 +255,7 @@ impl BatchContext<'_> {
             | CommandOutcome::Noop
             | CommandOutcome::SessionClosed(_)
             | CommandOutcome::SessionOpened(_)
+            | CommandOutcome::Tree(_)
             | CommandOutcome::Txn(_) => {}
         }
         Ok(applied.outcome)

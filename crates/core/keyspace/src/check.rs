@@ -42,7 +42,8 @@ impl Command {
             | Self::SessionClose { .. }
             | Self::SessionOpen
             | Self::SetBudgets { .. }
-            | Self::SetRetention { .. } => Ok(()),
+            | Self::SetRetention { .. }
+            | Self::Tree { .. } => Ok(()),
         }
     }
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use synod_base::{Bytes, ClientId, KeyspaceId, LeaseId, Position, Revision, Time};
+use synod_znode::TreeCommand;
 
 use crate::{Compare, HistoryBudget, RecordRetention, Txn};
 
@@ -118,6 +119,9 @@ pub enum Command {
         /// At least the other store's newest revision.
         past: Revision,
     },
+    /// Changes the ZooKeeper tree in a keyspace. The commands apply in order, and each succeeds or
+    /// fails alone. Unlike other entries, this one may write many revisions.
+    Tree { keyspace: KeyspaceId, commands: Vec<TreeCommand> },
     /// Compares and writes atomically.
     Txn(Txn),
 }

@@ -33,7 +33,10 @@ impl Default for KeyspacesConfig {
 /// [`Command::feature_level`](crate::Command::feature_level) lists each level's features. Level 5
 /// adds no command. Restoring a backup leaves a gap in record positions, and from level 5 on the
 /// state may also record the gaps of earlier restores.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
+
+/// The feature level that [`Command::Tree`](crate::Command::Tree) needs.
+pub const TREE_FEATURE_LEVEL: u32 = 6;
 
 /// Maximum number of operations per list from feature level 2 on. Groups start with
 /// [`RequestLimits::default`].

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use synod_base::{ClientId, KeyspaceId, LeaseId, Position, Revision};
+use synod_znode::WriteResult;
 
 use crate::{Lease, StoredRecord, TxnResponse};
 
@@ -10,8 +11,8 @@ use crate::{Lease, StoredRecord, TxnResponse};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApplyEffects {
     pub outcome: CommandOutcome,
-    /// The new revision of each keyspace that changed, by keyspace id. Its events are readable
-    /// with [`Keyspaces::events`](crate::Keyspaces::events).
+    /// Each new revision, in order, with its keyspace. Its events are readable with
+    /// [`Keyspaces::events`](crate::Keyspaces::events).
     pub changed: Vec<(KeyspaceId, Revision)>,
     /// The appended records, ordered by position.
     pub appended: Vec<StoredRecord>,
@@ -43,5 +44,7 @@ pub enum CommandOutcome {
     SessionClosed(ClientId),
     /// The new session's id, which is nonzero and never reused.
     SessionOpened(ClientId),
+    /// The results of each tree command.
+    Tree(Vec<Vec<WriteResult>>),
     Txn(TxnResponse),
 }

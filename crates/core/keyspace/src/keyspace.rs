@@ -37,7 +37,7 @@ pub(crate) struct Keyspace {
     pub(crate) live_bytes: u64,
     /// Events of the revision being written.
     pub(crate) pending: Vec<Arc<Event>>,
-    /// Number of events in the newest revision.
+    /// Number of events of the newest entry that changed the keyspace.
     pub(crate) last_event_count: usize,
     pub(crate) digest: Digest,
     scratch: Vec<u8>,

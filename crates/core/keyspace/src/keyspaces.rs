@@ -232,6 +232,9 @@ impl Keyspaces {
             Command::SkipRevisions { keyspace, past } => {
                 self.skip_past(index, now, *keyspace, *past)?
             }
+            Command::Tree { keyspace, commands } => {
+                self.apply_tree(index, now, *keyspace, commands)?
+            }
             Command::Txn(txn) => self.apply_txn(index, now, txn)?,
         };
         self.set_clock(now);
@@ -491,7 +494,7 @@ impl Keyspaces {
         Ok(&mut self.keyspaces[slot])
     }
 
-    fn slot(&self, id: KeyspaceId) -> Result<usize, Error> {
+    pub(crate) fn slot(&self, id: KeyspaceId) -> Result<usize, Error> {
         let slot = (id.get() as usize).checked_sub(1);
         slot.filter(|slot| *slot < self.keyspaces.len()).ok_or(Error::UnknownKeyspace(id))
     }
@@ -764,7 +767,8 @@ fn slots_to_maintain(
     maintenance_slot: usize,
     changed: &[(KeyspaceId, Revision)],
 ) -> impl Iterator<Item = usize> {
-    let changed = changed.iter().map(|(id, _)| id.get() as usize - 1);
+    let by_keyspace = changed.chunk_by(|left, right| left.0 == right.0);
+    let changed = by_keyspace.map(|revisions| revisions[0].0.get() as usize - 1);
     core::iter::once(maintenance_slot).chain(changed.filter(move |slot| *slot != maintenance_slot))
 }
 

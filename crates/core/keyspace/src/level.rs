@@ -8,7 +8,7 @@ use crate::{
     Append, AppendCondition, Command, Compare, DeleteRange, HistoryBudget, KeyCheck, KeyRange,
     KeySuffix, LeaseAttachment, LeaseChange, LeaseExpiry, OnExpiry, Op, Put, RangeRequest,
     RangeSort, RecordCriterion, RecordQuery, RecordRetention, RevisionFilter, SortDirection,
-    SortTarget, StreamRecord, Txn, ValueChange,
+    SortTarget, StreamRecord, TREE_FEATURE_LEVEL, Txn, ValueChange,
 };
 
 impl Command {
@@ -39,6 +39,7 @@ impl Command {
                 None | Some(RecordRetention { age: _, bytes: _, records: _ }) => 4,
             },
             Self::SkipRevisions { keyspace: _, past: _ } => 2,
+            Self::Tree { keyspace: _, commands: _ } => TREE_FEATURE_LEVEL,
             Self::Txn(txn) => txn.feature_level(),
         }
     }

@@ -47,6 +47,7 @@ mod session;
 mod snapshot;
 mod snapshot_map;
 mod streams;
+mod tree;
 mod txn;
 mod watch;
 mod watch_index;
@@ -60,7 +61,7 @@ pub use check::NESTING_MAX;
 pub use command::{Command, CommandRequest, LeaseExpiry, RequestOrigin};
 pub use config::{
     FEATURE_LEVEL, HistoryBudget, HoldLimits, KeyspacesConfig, OPS_MAX, RequestLimits,
-    SessionBudget,
+    SessionBudget, TREE_FEATURE_LEVEL,
 };
 pub use effects::{ApplyEffects, CommandOutcome};
 pub use error::Error;

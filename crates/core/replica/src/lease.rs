@@ -142,6 +142,7 @@ impl LeaseTimers {
             | CommandOutcome::Noop
             | CommandOutcome::SessionClosed(_)
             | CommandOutcome::SessionOpened(_)
+            | CommandOutcome::Tree(_)
             | CommandOutcome::Txn(_) => (),
         }
     }

@@ -13,6 +13,13 @@ pub fn sha256(bytes: &[u8]) -> Sha256Digest {
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
+/// Returns the SHA-1 of `bytes`. It is weak, so use it only where a protocol requires it.
+#[must_use]
+pub fn legacy_sha1(bytes: &[u8]) -> [u8; 20] {
+    let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes);
+    digest.as_ref().try_into().expect("SHA-1 has 20 bytes")
+}
+
 /// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub struct Sha256(digest::Context);

@@ -40,6 +40,7 @@ mod pem;
 mod provider;
 mod signer;
 mod site;
+mod subject;
 mod tls;
 mod trust;
 mod validity;
@@ -53,7 +54,9 @@ pub use client_ca::ClientCa;
 pub use credentials::member_tls::{member_client_config, member_server_config};
 pub use credentials::{MemberCredentials, MemberKey};
 pub use error::Error;
-pub use hash::{HmacKey, Sha256, Sha256Digest, constant_time_eq, hmac_sha256, random, sha256};
+pub use hash::{
+    HmacKey, Sha256, Sha256Digest, constant_time_eq, hmac_sha256, legacy_sha1, random, sha256,
+};
 pub use host_credentials::HostCredentials;
 pub use identity::{MemberIdentity, common_name};
 pub use join_token::{JoinToken, JoinTokenError, JoinTokens};
@@ -65,6 +68,7 @@ pub use password::PasswordHash;
 pub use provider::install_provider;
 pub use signer::Ed25519;
 pub use site::{DevelopmentCa, SiteCertificate};
+pub use subject::subject_name;
 pub use tls::{ClientAuth, ClientCertificate, client_config, server_config};
 pub use trust::ClusterTrust;
 pub use validity::{ca_expiry, chain_expiry};

@@ -107,6 +107,7 @@ fn check_command(command: &Command) -> Result<(), Error> {
         | Command::SetBudgets { .. }
         | Command::SetRetention { .. }
         | Command::SkipRevisions { .. }
+        | Command::Tree { .. }
         | Command::Txn(_) => Ok(()),
         Command::DropRecords { .. }
         | Command::LeaseExpire { .. }

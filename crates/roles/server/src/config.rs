@@ -9,6 +9,7 @@ use synod_crypto::JoinToken;
 use synod_keyspace::HistoryBudget;
 use synod_member::{InitialCluster, split_url};
 use synod_operation::{Failure, FailureKind};
+use synod_zookeeper_front::ZooKeeperOptions;
 
 /// A member's validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub struct MemberConfig {
     pub native_socket: Option<PathBuf>,
     /// Set if the member serves Consul's API or DNS.
     pub discovery: Option<DiscoveryConfig>,
+    /// Set if the member serves ZooKeeper's protocol.
+    pub zookeeper: Option<ZooKeeperConfig>,
     pub advertise_client: Vec<String>,
     pub advertise_peer: Vec<String>,
     pub bootstrap_mode: BootstrapMode,
@@ -55,6 +58,15 @@ pub struct DiscoveryConfig {
     /// `None` if tokens are not checked.
     pub acl: Option<AclDefault>,
     pub management_token_file: Option<PathBuf>,
+}
+
+/// The settings of ZooKeeper's protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ZooKeeperConfig {
+    pub listen: Vec<ListenAddress>,
+    pub options: ZooKeeperOptions,
+    /// `None` leaves the tree's quota unchanged, and zero removes it.
+    pub quota_bytes: Option<u64>,
 }
 
 /// The decision for a request that no ACL rule covers.
@@ -233,6 +245,9 @@ impl MemberConfig {
             }
         }
         self.check_consul_listeners()?;
+        for listen in self.zookeeper.iter().flat_map(|zookeeper| &zookeeper.listen) {
+            self.check_listener("ZooKeeper clients", listen, self.client_tls.as_ref())?;
+        }
         // A metrics port serves no keys, so it needs no client authentication.
         for listen in &self.listen_metrics {
             listen.check_tls("metrics", self.client_tls.as_ref())?;

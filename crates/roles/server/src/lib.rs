@@ -17,6 +17,7 @@ mod pending_join;
 pub mod restored;
 mod run;
 mod startup_gate;
+mod zookeeper;
 
 pub use identity::{authority_file, issue_certificate, save_name};
 pub use run::{ServerShutdown, front_options, run};

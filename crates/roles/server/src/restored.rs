@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use synod_events::RESTORE_MARKER;
-use synod_keyspace::{Error, KeyRange, RangeRequest};
+use synod_keyspace::{Error, KeyRange, Keyspaces, RangeRequest};
 use synod_member::{Backup, REVISIONS_SKIPPED};
 
 /// 2025-01-01, before the first release.
@@ -26,12 +26,13 @@ pub fn revisions_to_skip(now: SystemTime) -> u64 {
 }
 
 /// Skips `count` revisions, and then writes Consul's records again, so that no index is lower than
-/// one that a client has seen.
+/// one that a client has seen. Also ends all ZooKeeper sessions.
 ///
 /// A floor alone would not do: clients expect a key's `ModifyIndex` to equal its query's index.
 pub fn skip_revisions(backup: &mut Backup, count: u64) -> Result<(), Error> {
     backup.skip_revisions(count);
     let state = backup.state_mut();
+    end_zookeeper_sessions(state)?;
     let Some((keyspace, _)) = state.names().find(|(_, name)| *name == synod_consul::KEYSPACE)
     else {
         return Ok(());
@@ -42,6 +43,18 @@ pub fn skip_revisions(backup: &mut Backup, count: u64) -> Result<(), Error> {
     CONSUL_INDEX_KEYS
         .into_iter()
         .try_for_each(|key| state.put_initial(keyspace, &key.into(), "".into()))
+}
+
+/// A client that kept its session would not notice that the tree has gone back in time, and would
+/// keep locks alive that it has released since.
+fn end_zookeeper_sessions(state: &mut Keyspaces) -> Result<(), Error> {
+    let Some(keyspace) = state.keyspace_named(synod_znode::KEYSPACE) else { return Ok(()) };
+    let sessions = RangeRequest::new(keyspace, KeyRange::prefix(synod_znode::keys::SESSIONS));
+    state
+        .range(&sessions)?
+        .kvs
+        .iter()
+        .try_for_each(|kv| state.put_initial(keyspace, &kv.key, "".into()))
 }
 
 /// Makes restored sagas wait for an operator, because the old cluster may have continued them after

@@ -25,6 +25,7 @@ use crate::config::{EtcdLimits, MemberConfig};
 use crate::discovery::DiscoveryFronts;
 use crate::fronts::ServerFronts;
 use crate::pbft::{PbftServerConfig, read_key};
+use crate::zookeeper::ZooKeeperListeners;
 use crate::{advertised_urls, budgets, force, identity, pending_join};
 
 /// The grace period for in-flight requests.
@@ -138,7 +139,10 @@ async fn serve(
     let client_tasks = tasks.child();
     // Bind before anything is written, so that a port conflict has no side effects.
     let fronts = ServerFronts::open(config, files_max, &client_tasks).await?;
-    let discovery = DiscoveryFronts::open(config, &fronts).await?;
+    let optional = OptionalFronts {
+        discovery: DiscoveryFronts::open(config, &fronts).await?,
+        zookeeper: ZooKeeperListeners::open(config, &fronts).await?,
+    };
     let opened = async {
         match pbft {
             Some(pbft) => {
@@ -162,7 +166,7 @@ async fn serve(
         member.set_certificate_source(move || certificates.expiries());
     }
     let serving =
-        serve_clients(config, data_dir, &member, signing_key, &fronts, discovery, &client_tasks);
+        serve_clients(config, data_dir, &member, signing_key, &fronts, optional, &client_tasks);
     let result = tokio::select! {
         biased;
         () = interrupts.next() => Ok(()),
@@ -243,6 +247,12 @@ async fn open_raft_member(
     Ok(member)
 }
 
+/// The bound listeners of the protocols that are off by default.
+struct OptionalFronts {
+    discovery: Option<DiscoveryFronts>,
+    zookeeper: Option<ZooKeeperListeners>,
+}
+
 /// Starts serving clients once the store is ready. Returns only on error.
 async fn serve_clients(
     config: &MemberConfig,
@@ -250,7 +260,7 @@ async fn serve_clients(
     member: &RunningMember,
     signing_key: Option<SigningKey>,
     fronts: &ServerFronts,
-    discovery: Option<DiscoveryFronts>,
+    optional: OptionalFronts,
     tasks: &Tasks,
 ) -> Result<Infallible> {
     let (store, cluster) = member.handles();
@@ -286,8 +296,11 @@ async fn serve_clients(
     }
     fronts.serve(front, &api, native);
     pending_join::remove(data_dir);
-    if let Some(discovery) = discovery {
-        discovery.serve(store, cluster, fronts).await?;
+    if let Some(discovery) = optional.discovery {
+        discovery.serve(Arc::clone(&store), Arc::clone(&cluster), fronts).await?;
+    }
+    if let Some(zookeeper) = optional.zookeeper {
+        zookeeper.serve(store, cluster, fronts).await?;
     }
     // External tools wait for this exact text.
     tracing::info!(name = config.name, "ready to serve client requests");

@@ -73,6 +73,7 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
         signing_key: None,
         native_socket: None,
         discovery: None,
+        zookeeper: None,
         name,
         data_dir,
     }

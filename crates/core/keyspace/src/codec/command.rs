@@ -129,6 +129,11 @@ impl Encode for Command {
                 below.encode(out);
                 bytes.encode(out);
             }
+            Self::Tree { keyspace, commands } => {
+                out.push(15);
+                keyspace.encode(out);
+                commands.encode(out);
+            }
         }
     }
 }
@@ -178,7 +183,10 @@ impl Decode for Command {
                 below: Position::decode(input)?,
                 bytes: u64::decode(input)?,
             },
-            _ => return Err(start.error("a command that this release knows (0 to 14)")),
+            15 => {
+                Self::Tree { keyspace: KeyspaceId::decode(input)?, commands: Vec::decode(input)? }
+            }
+            _ => return Err(start.error("a command that this release knows (0 to 15)")),
         })
     }
 }
@@ -247,6 +255,7 @@ mod tests {
         let (from, below) = (Position::new(2), Position::new(3));
         let drop = Command::DropRecords { keyspace, from, below, bytes: 4 };
         assert_golden(&drop, "0e 01000000 0200000000000000 0300000000000000 0400000000000000");
+        assert_golden(&Command::Tree { keyspace, commands: Vec::new() }, "0f 01000000 00000000");
         assert_golden(&Command::Txn(Txn::default()), "01 00000000 00000000 00000000");
     }
 

@@ -82,6 +82,10 @@ impl Encode for CommandOutcome {
                 out.push(8);
                 client.encode(out);
             }
+            Self::Tree(results) => {
+                out.push(9);
+                results.encode(out);
+            }
         }
     }
 }
@@ -99,7 +103,8 @@ impl Decode for CommandOutcome {
             6 => Self::LeaseExpired(decode_list(input, LEASE_ID_LEN, LeaseId::decode)?),
             7 => Self::SessionOpened(ClientId::decode(input)?),
             8 => Self::SessionClosed(ClientId::decode(input)?),
-            _ => return Err(start.error("an outcome's tag (0 to 8)")),
+            9 => Self::Tree(Vec::decode(input)?),
+            _ => return Err(start.error("an outcome's tag (0 to 9)")),
         })
     }
 }

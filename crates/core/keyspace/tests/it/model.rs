@@ -145,7 +145,8 @@ impl GroupModel {
             | Command::RaiseFeatures { .. }
             | Command::SetBudgets { .. }
             | Command::SetRetention { .. }
-            | Command::SkipRevisions { .. } => {
+            | Command::SkipRevisions { .. }
+            | Command::Tree { .. } => {
                 unreachable!("not generated")
             }
         }
