@@ -13,6 +13,7 @@ mod pbft;
 mod peers;
 mod static_cluster;
 mod tokens;
+mod zookeeper;
 
 use crate::target::FuzzTarget;
 
@@ -33,4 +34,5 @@ pub(crate) const ALL: &[FuzzTarget] = &[
     directory::RECORDING,
     directory::SNAPSHOT,
     tokens::TARGET,
+    zookeeper::TARGET,
 ];

@@ -13,6 +13,7 @@
 //! | `sync` and a read are linearizable | `sync` waits for the mirror to reach a linearizable revision |
 
 mod call;
+mod client_fault;
 mod lease_timer;
 mod mirror;
 mod reads;
@@ -22,6 +23,7 @@ mod watches;
 pub mod wire;
 
 pub use call::{CallToken, StoreCall, StoreReply};
+pub use client_fault::ClientFault;
 pub use server::{ClientInfo, ConnectionStatus, ServerOptions, TICK, ZooKeeperServer};
 pub use stats::{ConnectionStats, ServerStats, TrafficStats};
 

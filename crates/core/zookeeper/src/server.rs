@@ -21,7 +21,9 @@ pub use self::shared::{ClientInfo, ServerOptions};
 use crate::mirror::{Mirror, node_changes};
 use crate::watches::Notification;
 use crate::wire::WatchEvent;
-use crate::{CallToken, ConnectionId, ServerStats, StoreCall, StoreReply, TrafficStats};
+use crate::{
+    CallToken, ClientFault, ConnectionId, ServerStats, StoreCall, StoreReply, TrafficStats,
+};
 
 /// The interval at which a driver calls [`ZooKeeperServer::on_tick`].
 pub const TICK: Duration = Duration::from_secs(1);
@@ -100,6 +102,12 @@ impl ZooKeeperServer {
     #[must_use]
     pub fn status(&self, id: ConnectionId) -> ConnectionStatus {
         self.connections.get(&id).map_or(ConnectionStatus::Closed, Connection::status)
+    }
+
+    /// Returns the reason that a connection was closed, if its client is at fault.
+    #[must_use]
+    pub fn fault(&self, id: ConnectionId) -> Option<ClientFault> {
+        self.connections.get(&id)?.fault
     }
 
     /// Returns the connections that may have new output or a new status. The connection of an

@@ -1,7 +1,7 @@
 //! Moves the bytes of one connection between its socket and the server.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use synod_serve::ConnectionIo;
 use synod_znode::Identity;
@@ -21,7 +21,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves a client whose first bytes were `first`.
 pub(crate) async fn serve(server: &SharedServer, io: ConnectionIo, first: &[u8]) -> io::Result<()> {
-    let connection = server.accept(client_info(&io)?);
+    let client = client_info(&io)?;
+    let address = client.address.clone();
+    let connection = server.accept(client);
     let (mut reader, writer) = tokio::io::split(io);
     let (mut input, mut output) = (vec![0; READ_BYTES], Output::new(writer));
     let mut status = exchange(&connection, first, &mut output);
@@ -37,6 +39,11 @@ pub(crate) async fn serve(server: &SharedServer, io: ConnectionIo, first: &[u8])
             },
         };
         status = exchange(&connection, &input[..len], &mut output);
+    }
+    if let Some(fault) = server.with(|server, _| server.fault(connection.id))
+        && let Some(suppressed) = server.fault_warnings.allow(Instant::now())
+    {
+        tracing::warn!(address, %fault, suppressed, "disconnected a ZooKeeper client");
     }
     let finish = async {
         while !output.is_idle() {

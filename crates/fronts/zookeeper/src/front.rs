@@ -1,4 +1,4 @@
-//! Starts the front, and tells sessions from four-letter words.
+//! Starts the front, and distinguishes sessions from four-letter words.
 
 use std::io;
 use std::sync::Arc;

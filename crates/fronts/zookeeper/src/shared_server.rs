@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use synod_base::Time;
+use synod_serve::LogThrottle;
 use synod_zookeeper::{ClientInfo, ConnectionId, ServerOptions, ZooKeeperServer};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -15,6 +16,7 @@ pub(crate) struct SharedServer {
     state: Mutex<ServerState>,
     /// Wakes the store's task.
     pub(crate) has_calls: Notify,
+    pub(crate) fault_warnings: LogThrottle,
     started: Instant,
 }
 
@@ -28,7 +30,12 @@ impl SharedServer {
     pub(crate) fn new(options: ServerOptions) -> Self {
         let state =
             ServerState { server: ZooKeeperServer::new(options), connections: HashMap::new() };
-        Self { state: Mutex::new(state), has_calls: Notify::new(), started: Instant::now() }
+        Self {
+            state: Mutex::new(state),
+            has_calls: Notify::new(),
+            fault_warnings: LogThrottle::default(),
+            started: Instant::now(),
+        }
     }
 
     pub(crate) fn uptime(&self) -> Duration {

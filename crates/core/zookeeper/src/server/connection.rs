@@ -1,4 +1,4 @@
-//! One connection: its buffers, and its way from the handshake to its end.
+//! One connection: its packets, and its phases from the handshake to the close.
 
 use core::mem;
 use core::time::Duration;
@@ -11,9 +11,10 @@ use super::handshake::{Handshake, HandshakeOutcome};
 use super::session::{ClientIo, ConnectionEnd, ServedSession};
 use super::shared::{CallPurpose, ClientInfo, SharedState};
 use crate::wire::{
-    ConnectRequest, PACKET_BYTES_MAX, PASSWORD_LEN, Request, WatchEvent, split_packet,
+    ConnectRequest, PACKET_BYTES_MAX, PASSWORD_LEN, PacketLengthError, Request, WatchEvent,
+    split_packet,
 };
-use crate::{ConnectionId, ConnectionStats, StoreReply};
+use crate::{ClientFault, ConnectionId, ConnectionStats, StoreReply};
 
 const HANDSHAKE_BYTES_MAX: usize = 1 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,6 +26,7 @@ pub(super) struct Connection {
     /// The start of an incomplete packet.
     partial: Vec<u8>,
     phase: ConnectionPhase,
+    pub(super) fault: Option<ClientFault>,
 }
 
 #[derive(Debug)]
@@ -39,7 +41,13 @@ impl Connection {
     pub(super) fn new(id: ConnectionId, now: Time, client: ClientInfo) -> Self {
         let ClientInfo { address, identities, password } = client;
         let io = ClientIo::new(id, now, identities);
-        Self { io, address, partial: Vec::new(), phase: ConnectionPhase::New { password } }
+        Self {
+            io,
+            address,
+            partial: Vec::new(),
+            phase: ConnectionPhase::New { password },
+            fault: None,
+        }
     }
 
     pub(super) fn identities(&self) -> &[Identity] {
@@ -74,7 +82,10 @@ impl Connection {
                 ConnectionPhase::New { .. } => HANDSHAKE_BYTES_MAX,
                 ConnectionPhase::Handshake(_) | ConnectionPhase::Serving(_) => PACKET_BYTES_MAX,
             };
-            let packet = split_packet(input, len_max).map_err(|_| ConnectionEnd)?;
+            let packet = split_packet(input, len_max).map_err(|PacketLengthError(length)| {
+                self.fault = Some(ClientFault::PacketLength { length, max: len_max });
+                ConnectionEnd
+            })?;
             let Some((body, rest)) = packet else { return Ok(input) };
             input = rest;
             self.io.traffic.received += 1;
@@ -131,7 +142,10 @@ impl Connection {
                     handshake.response(None).encode(&mut self.io.output);
                     return self.close(shared);
                 }
-                Some(HandshakeOutcome::Refused) => return self.close(shared),
+                Some(HandshakeOutcome::Refused(fault)) => {
+                    self.fault = fault;
+                    return self.close(shared);
+                }
             }
         }
         if let ConnectionPhase::Serving(session) = &mut self.phase
@@ -147,7 +161,10 @@ impl Connection {
         match session.on_event(&mut self.io, event) {
             Ok(()) if was_idle && !self.io.output.is_empty() => shared.changed.push(self.io.id),
             Ok(()) => {}
-            Err(ConnectionEnd) => self.close(shared),
+            Err(ConnectionEnd) => {
+                self.fault = Some(ClientFault::UnreadEvents);
+                self.close(shared);
+            }
         }
     }
 

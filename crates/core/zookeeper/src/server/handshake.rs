@@ -10,7 +10,7 @@ use synod_znode::{PasswordHash, SessionEntry, SessionId, TreeCommand, WriteResul
 use super::shared::SharedState;
 use crate::lease_timer::LeaseTimer;
 use crate::wire::{ConnectRequest, ConnectResponse, PASSWORD_LEN};
-use crate::{ConnectionId, SESSION_TIMEOUTS_MS, StoreCall, StoreReply};
+use crate::{ClientFault, ConnectionId, SESSION_TIMEOUTS_MS, StoreCall, StoreReply};
 
 #[derive(Debug)]
 pub(super) struct Handshake {
@@ -45,7 +45,7 @@ pub(super) enum HandshakeOutcome {
     /// The session has ended, never existed, or has another password.
     Expired,
     /// The connection closes without a response, so that the client tries another server.
-    Refused,
+    Refused(Option<ClientFault>),
 }
 
 impl Handshake {
@@ -62,7 +62,7 @@ impl Handshake {
         let mut handshake =
             Self { connection, request, granted_at: None, step: HandshakeStep::CheckingZxid };
         if shared.mirror.revision == Revision::ZERO {
-            handshake.step = HandshakeStep::Finished(HandshakeOutcome::Refused);
+            handshake.step = HandshakeStep::Finished(HandshakeOutcome::Refused(None));
         } else if handshake.request.last_zxid > shared.mirror.revision {
             shared.calls.start(connection, StoreCall::ReadRevision);
         } else {
@@ -91,6 +91,10 @@ impl Handshake {
             {
                 self.take_session(shared, now)
             }
+            (HandshakeStep::CheckingZxid, &StoreReply::Revision(newest)) => {
+                let fault = ClientFault::FutureZxid { seen: self.request.last_zxid, newest };
+                HandshakeStep::Finished(HandshakeOutcome::Refused(Some(fault)))
+            }
             (HandshakeStep::GrantingLease, &StoreReply::Lease(session)) => {
                 self.request.session = session;
                 let (timeout_ms, password) = (self.timeout_ms(), self.password());
@@ -106,10 +110,10 @@ impl Handshake {
                     Some(_) if self.granted_at.is_none() => {
                         HandshakeStep::Finished(HandshakeOutcome::Expired)
                     }
-                    _ => HandshakeStep::Finished(HandshakeOutcome::Refused),
+                    _ => HandshakeStep::Finished(HandshakeOutcome::Refused(None)),
                 }
             }
-            _ => HandshakeStep::Finished(HandshakeOutcome::Refused),
+            _ => HandshakeStep::Finished(HandshakeOutcome::Refused(None)),
         };
     }
 
@@ -123,7 +127,7 @@ impl Handshake {
                         let lease = LeaseTimer::new(record.timeout_ms, self.granted_at);
                         HandshakeOutcome::Established { session, epoch, lease }
                     }
-                    _ => HandshakeOutcome::Refused,
+                    _ => HandshakeOutcome::Refused(None),
                 })
             }
             HandshakeStep::Finished(outcome) => Some(outcome),

@@ -6,7 +6,7 @@ use synod_base::Revision;
 use synod_keyspace::Command;
 use synod_znode::ErrorCode;
 use synod_zookeeper::wire::{ConnectRequest, EventType, ReadKind, Request, Response};
-use synod_zookeeper::{ConnectionStatus, StoreReply};
+use synod_zookeeper::{ClientFault, ConnectionStatus, StoreReply};
 
 use crate::ensemble::*;
 
@@ -82,6 +82,8 @@ fn refuses_a_client_from_the_future() {
     let mut zk = Ensemble::new();
     let request = ConnectRequest { last_zxid: Revision::new(1000), ..ConnectRequest::default() };
     let client = zk.handshake(0, &request);
+    let fault = ClientFault::FutureZxid { seen: request.last_zxid, newest: zk.revision() };
+    assert_eq!(zk.servers[0].fault(client.id), Some(fault));
     assert_eq!((zk.status(&client), client.session), (ConnectionStatus::Closed, None));
 }
 
