@@ -44,4 +44,5 @@ mod watchers;
 
 pub use error::Error;
 pub use front::EtcdFront;
+pub use metrics_page::ExtraMetrics;
 pub use options::EtcdFrontOptions;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use synod_serve::ConnectionMetrics;
 
+use crate::ExtraMetrics;
+
 #[derive(Clone, Debug)]
 pub struct EtcdFrontOptions {
     /// The keyspace exposed as the etcd cluster's data.
@@ -37,6 +39,7 @@ pub struct EtcdFrontOptions {
     pub host_names: Vec<String>,
     /// The process's connection metrics, included in `/metrics`.
     pub connections: ConnectionMetrics,
+    pub extra_metrics: ExtraMetrics,
 }
 
 impl EtcdFrontOptions {
@@ -64,6 +67,7 @@ impl Default for EtcdFrontOptions {
             ping_timeout: Duration::from_secs(20),
             host_names: Vec::new(),
             connections: ConnectionMetrics::default(),
+            extra_metrics: ExtraMetrics::default(),
         }
     }
 }

@@ -46,7 +46,7 @@ pub fn by_revisions(revisions_min: u64) -> HistoryBudget {
 }
 
 /// Sets the keyspace's quota and retention, retrying until it succeeds or the store stops.
-pub(crate) async fn set(
+pub async fn set(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
     quota_bytes: Option<u64>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use synod_crypto::ClientAuth;
-use synod_etcd::EtcdFront;
+use synod_etcd::{EtcdFront, ExtraMetrics};
 use synod_http::ClusterApi;
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind};
@@ -36,6 +36,7 @@ pub(crate) struct ServerFronts {
     /// The host names advertised to clients.
     pub(crate) host_names: Arc<[String]>,
     pub(crate) metrics: ConnectionMetrics,
+    pub(crate) extra_metrics: ExtraMetrics,
     pub(crate) client_limit: ConnectionLimit,
     tls: Option<ClientPortTls>,
 }
@@ -84,7 +85,8 @@ impl ServerFronts {
         let metrics = ConnectionMetrics::default();
         servers.into_iter().for_each(|server| server.start(&metrics, tasks));
         let host_names = config.advertise_client.iter().filter_map(|url| host(url)).collect();
-        Ok(Self { tasks: tasks.clone(), stage, host_names, metrics, client_limit, tls })
+        let (tasks, extra_metrics) = (tasks.clone(), ExtraMetrics::default());
+        Ok(Self { tasks, stage, host_names, metrics, extra_metrics, client_limit, tls })
     }
 
     /// Binds further listeners that share the client ports' certificates.
@@ -143,13 +145,14 @@ impl ServerFronts {
         Ok(())
     }
 
-    /// Adds the host names and connection metrics to the etcd front's options.
+    /// Adds the host names and the metrics to the etcd front's options.
     pub(crate) fn etcd_options(
         &self,
         options: synod_etcd::EtcdFrontOptions,
     ) -> synod_etcd::EtcdFrontOptions {
         let (names, connections) = (self.host_names.to_vec(), self.metrics.clone());
-        synod_etcd::EtcdFrontOptions { host_names: names, connections, ..options }
+        let extra_metrics = self.extra_metrics.clone();
+        synod_etcd::EtcdFrontOptions { host_names: names, connections, extra_metrics, ..options }
     }
 }
 

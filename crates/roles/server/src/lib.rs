@@ -18,6 +18,7 @@ pub mod restored;
 mod run;
 mod startup_gate;
 mod zookeeper;
+pub mod zookeeper_metrics;
 
 pub use identity::{authority_file, issue_certificate, save_name};
 pub use run::{ServerShutdown, front_options, run};

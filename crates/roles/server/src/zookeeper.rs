@@ -8,9 +8,9 @@ use synod_store::{Cluster, Store};
 use synod_task::TaskKind;
 use synod_zookeeper_front::ZooKeeperFront;
 
-use crate::budgets;
 use crate::config::{MemberConfig, ZooKeeperConfig};
 use crate::fronts::ServerFronts;
+use crate::{budgets, zookeeper_metrics};
 
 /// Bound listeners. Their clients wait until [`serve`](Self::serve) has loaded the tree.
 pub(crate) struct ZooKeeperListeners {
@@ -38,6 +38,8 @@ impl ZooKeeperListeners {
             let work = budgets::set(store, front.keyspace(), quota_bytes, None);
             tasks.spawn(TaskKind::transient("budgets"), work);
         }
+        let measured = front.clone();
+        fronts.extra_metrics.set(move |page| zookeeper_metrics::write(page, &measured.stats()));
         for address in self.listeners.iter().filter_map(FrontListener::address) {
             tracing::info!(%address, "serving ZooKeeper's protocol");
         }
