@@ -65,6 +65,7 @@ pub fn run(session: &CliSession, args: &DaemonArgs) -> Result<Exit> {
 }
 
 async fn start(session: &CliSession) -> Result<Exit> {
+    settings::check_zookeeper_support(&session.data_dir)?;
     launch::ensure(&session.data_dir, &session.terminal).await?;
     Ok(report_running(session).await)
 }
@@ -91,7 +92,9 @@ pub(crate) async fn restart(session: &CliSession) -> Result<Exit> {
     // A daemon on standby does not know the gateway's ports.
     let health = health.filter(|health: &Value| health["standby"].is_null());
     reject_systemd_unit(data_dir)?;
-    settings::check(&session.data_dir, health.as_ref()).context("the daemon was not restarted")?;
+    settings::check_zookeeper_support(data_dir)
+        .and_then(|()| settings::check(data_dir, health.as_ref()))
+        .context("the daemon was not restarted")?;
     data_dir.create()?;
     let _restarting = LockFile::acquire_blocking(&data_dir.restart_lock())?;
     stop(session).await?;
@@ -150,9 +153,12 @@ async fn status(session: &CliSession, output: OutputFormat) -> Result<Exit> {
         let name = name.trim_end_matches("_port");
         session.terminal.print(&format!("{name:10} {value}"))?;
     }
-    for (name, key) in
-        [("public", "gateway_listen"), ("consul", "consul_listen"), ("dns", "dns_listen")]
-    {
+    for (name, key) in [
+        ("public", "gateway_listen"),
+        ("consul", "consul_listen"),
+        ("dns", "dns_listen"),
+        ("zookeeper", "zookeeper_listen"),
+    ] {
         for address in health[key].as_array().into_iter().flatten().filter_map(Value::as_str) {
             session.terminal.print(&format!("{name:10} {address}"))?;
         }

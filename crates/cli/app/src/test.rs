@@ -290,7 +290,8 @@ async fn run_when_ready(
         .env_remove("SYNOD_GATEWAY_LISTEN")
         .env_remove("SYNOD_LISTEN_CONSUL")
         .env_remove("SYNOD_LISTEN_DNS")
-        .env_remove("SYNOD_LISTEN_XDS");
+        .env_remove("SYNOD_LISTEN_XDS")
+        .env_remove("SYNOD_LISTEN_ZOOKEEPER");
     let status = child_command::run(command, watchdog, interrupts, &session.terminal).await?;
     Ok(status.map_or(TestOutcome::Interrupted, TestOutcome::Exited))
 }

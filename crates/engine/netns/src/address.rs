@@ -13,7 +13,7 @@ pub const SERVICE_ADDRESSES: RangeInclusive<Ipv4Addr> =
 pub const INSTANCE_ADDRESSES: RangeInclusive<Ipv4Addr> =
     Ipv4Addr::new(10, 212, 128, 1)..=Ipv4Addr::new(10, 212, 255, 254);
 
-/// The source of a shim's requests to Consul's API and DNS, by which they recognize a container.
+/// The source of a shim's requests to the daemon's listeners, by which they recognize a container.
 pub(crate) const DISCOVERY_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 212, 0, 1);
 
 /// The same as Docker's, because configurations of nginx and HAProxy name it.

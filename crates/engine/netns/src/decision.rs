@@ -8,10 +8,11 @@ use crate::{InstanceEntry, MeshDestination, MeshMember, NetworkSpec, NetworkTabl
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Closed,
-    /// Consul's API at this address of the host, unless the container listens on the port itself.
-    Consul(SocketAddrV4),
     /// The same port of any of these instances.
     Containers(Vec<Ipv4Addr>),
+    /// Consul's API or ZooKeeper's protocol at this address of the host, unless the container listens
+    /// on the port itself.
+    Daemon(SocketAddrV4),
     /// The same loopback address on the host, unless the container listens there itself.
     Forwarded,
     /// An address to dial on the host.
@@ -24,13 +25,18 @@ pub(crate) enum Target {
 pub(crate) fn target(table: &NetworkTable, caller: &NetworkSpec, to: SocketAddrV4) -> Target {
     let (ip, port) = (*to.ip(), to.port());
     if let Some(discovery) = table.discovery {
-        if let Some(api) = discovery.consul.filter(|api| api.port() == port)
-            && [Ipv4Addr::LOCALHOST, HOST_ADDRESS, *api.ip()].contains(&ip)
+        let is_dialled = |listener: &SocketAddrV4| {
+            listener.port() == port
+                && [Ipv4Addr::LOCALHOST, HOST_ADDRESS, *listener.ip()].contains(&ip)
+        };
+        if let Some(listener) =
+            discovery.consul.into_iter().chain(discovery.zookeeper).find(is_dialled)
         {
-            return Target::Consul(api);
+            return Target::Daemon(listener);
         }
+        let has_catalog = discovery.consul.or(discovery.dns).is_some();
         // The catalog lists stable addresses to containers in this form.
-        if ip == HOST_ADDRESS && table.loopback_ports.contains(&port) {
+        if has_catalog && ip == HOST_ADDRESS && table.loopback_ports.contains(&port) {
             return host_port(port);
         }
     }
@@ -273,13 +279,30 @@ mod tests {
             [Target::Local, Target::Closed, Target::Closed, Target::Closed]
         );
         assert_eq!(resolve(&table, &caller, "db.service.consul"), Resolution::External);
-        table.discovery = Some(crate::DiscoveryAddresses { consul: Some(api), dns: Some(dns) });
+        table.discovery =
+            Some(crate::DiscoveryAddresses { consul: Some(api), dns: Some(dns), zookeeper: None });
         let expected =
-            [Target::Consul(api), Target::Consul(api), host_port(20_000), Target::Closed];
+            [Target::Daemon(api), Target::Daemon(api), host_port(20_000), Target::Closed];
         assert_eq!(targets(&table), expected);
         assert_eq!(resolve(&table, &caller, "db.service.consul"), Resolution::Catalog(dns));
         assert_eq!(resolve(&table, &caller, "db.shop.synod"), Resolution::Catalog(dns));
         assert_eq!(resolve(&table, &caller, "consul.example"), Resolution::External);
+    }
+
+    #[test]
+    fn zookeeper_listener_opens_only_its_own_port() {
+        let (mut table, caller) = fixture();
+        let listener = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 2181);
+        table.discovery =
+            Some(crate::DiscoveryAddresses { zookeeper: Some(listener), ..Default::default() });
+        for (to, expected) in [
+            ("127.0.0.1:2181", Target::Daemon(listener)),
+            ("10.212.0.1:2181", Target::Daemon(listener)),
+            ("127.0.0.2:2181", Target::Local),
+            ("10.212.0.1:20000", Target::Closed),
+        ] {
+            assert_eq!(target(&table, &caller, to.parse().unwrap()), expected, "{to}");
+        }
     }
 
     #[test]

@@ -93,7 +93,7 @@ pub(crate) async fn connect_from(
     socket.connect(target.into()).await
 }
 
-/// Connects to Consul's API or DNS on the host, on behalf of a container.
+/// Connects to one of the daemon's listeners, on behalf of a container.
 pub(crate) async fn connect_discovery(target: SocketAddrV4) -> io::Result<TcpStream> {
     connect_from(TcpSocket::new_v4()?, crate::address::DISCOVERY_SOURCE, target).await
 }

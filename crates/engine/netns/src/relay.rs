@@ -215,8 +215,8 @@ impl Relay {
         let is_process = self.spec.mesh.as_ref().is_some_and(|mesh| mesh.listens_on_loopback);
         let stream = match target {
             Target::Closed => None,
-            Target::Consul(api) if !to.ip().is_loopback() || self.is_unused(to).await => {
-                dial::connect_discovery(api).await.ok()
+            Target::Daemon(listener) if !to.ip().is_loopback() || self.is_unused(to).await => {
+                dial::connect_discovery(listener).await.ok()
             }
             Target::Containers(instances) => self.connect_any(instances, to).await,
             Target::Forwarded if self.is_unused(to).await => TcpStream::connect(to).await.ok(),
@@ -224,7 +224,7 @@ impl Relay {
             Target::Local if is_process && to.ip().is_loopback() => {
                 TcpStream::connect(to).await.ok()
             }
-            Target::Consul(_) | Target::Forwarded | Target::Local => return Err(Verdict::Pass),
+            Target::Daemon(_) | Target::Forwarded | Target::Local => return Err(Verdict::Pass),
             Target::Host(address) => TcpStream::connect(address).await.ok(),
             Target::Resolver => return Ok(Upstream::Resolver),
         };

@@ -32,11 +32,13 @@ pub struct NetworkTable {
     pub process_ports: BTreeMap<u16, Ipv4Addr>,
 }
 
-/// The addresses on the host at which the daemon serves Consul's API and DNS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The addresses on the host at which the daemon serves Consul's API, DNS and ZooKeeper's protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscoveryAddresses {
     pub consul: Option<SocketAddrV4>,
     pub dns: Option<SocketAddrV4>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zookeeper: Option<SocketAddrV4>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

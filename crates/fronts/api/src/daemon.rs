@@ -23,6 +23,9 @@ pub struct DaemonInfo {
     /// The addresses of the DNS listener.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dns_listen: Vec<String>,
+    /// The addresses of ZooKeeper's protocol.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zookeeper_listen: Vec<String>,
     /// The port of the admin API, if it has one.
     pub api_port: Option<u16>,
     /// The start time, in milliseconds since the Unix epoch.

@@ -16,7 +16,7 @@ use synod_proxy::TrafficTotals;
 use synod_registry::{AddressStore, Registry};
 use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
-use synod_serve::ConnectionMetrics;
+use synod_serve::{ConnectionMetrics, MetricsPage};
 use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::Tasks;
 use synod_telemetry::Telemetry;
@@ -67,6 +67,8 @@ pub struct AdminDependencies {
     pub usage_reader: UsageReader,
     /// Connection metrics of all fronts.
     pub connections: ConnectionMetrics,
+    /// Adds the metrics of other fronts to `/metrics`.
+    pub extra_metrics: Arc<dyn Fn(&mut MetricsPage) + Send + Sync>,
     /// Whether the daemon honours requests to exit after its last app is removed.
     pub exits_when_idle: bool,
     /// Routes of other fronts, served under the same access policy.

@@ -42,6 +42,7 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
         page.family(name, kind, help);
         page.value(name, &[], value);
     }
+    (api.deps().extra_metrics)(&mut page);
     page.connections(&api.connections().snapshot());
     page.process();
     Ok(([(CONTENT_TYPE, MetricsPage::CONTENT_TYPE)], page.into_text()).into_response())

@@ -30,6 +30,7 @@ use crate::public_settings::PublicSettings;
 use crate::store_handle::StoreHandle;
 use crate::trusted_proxies;
 use crate::worker_api::WorkerApi;
+use crate::zookeeper::ZooKeeperListeners;
 use node::NodeComponents;
 
 /// The shutdown timeout for each group of tasks.
@@ -46,6 +47,8 @@ pub(crate) struct DaemonComponents {
     app_runtime: Option<AppRuntime>,
     /// Keeps the thread of Consul's API and DNS alive.
     _discovery: Discovery,
+    /// Keeps the thread of ZooKeeper's protocol alive.
+    _zookeeper: ZooKeeperListeners,
 }
 
 enum RoleComponents {
@@ -60,6 +63,7 @@ struct StartContext<'a> {
     store_handle: &'a StoreHandle,
     metrics: ConnectionMetrics,
     discovery: Discovery,
+    zookeeper: ZooKeeperListeners,
     probes: ProbeRegistry,
     tasks: Tasks,
     agent_tasks: Tasks,
@@ -81,12 +85,16 @@ impl DaemonComponents {
         let (metrics, front_tasks) = (ConnectionMetrics::default(), tasks.child());
         let discovery =
             Discovery::start(data_dir, options, store_handle, &metrics, &front_tasks).await?;
+        let zookeeper =
+            ZooKeeperListeners::start(data_dir, options, store_handle, &metrics, &front_tasks)
+                .await?;
         let context = StartContext {
             data_dir,
             options,
             store_handle,
             metrics,
             discovery,
+            zookeeper,
             probes: ProbeRegistry::default(),
             agent_tasks: tasks.child(),
             front_tasks,
@@ -99,6 +107,7 @@ impl DaemonComponents {
             _ => control::start(&context).await,
         }?;
         options.discovery.save(data_dir)?;
+        options.zookeeper.save(data_dir)?;
         Ok(components)
     }
 
@@ -205,6 +214,7 @@ impl StartContext<'_> {
             front_tasks: self.front_tasks.clone(),
             app_runtime,
             _discovery: self.discovery.clone(),
+            _zookeeper: self.zookeeper.clone(),
         }
     }
 }

@@ -29,7 +29,8 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::app_server::AppRuntime;
-use crate::discovery_settings::{DiscoverySettings, LISTEN_CONSUL, LISTEN_DNS, bind_failure};
+use crate::discovery_settings::{DiscoverySettings, LISTEN_CONSUL, LISTEN_DNS};
+use crate::listener_settings::bind_failure;
 use crate::options::DaemonOptions;
 use crate::store_handle::{NODE, StoreHandle};
 use relay::ConsulRelay;
@@ -75,6 +76,7 @@ impl Discovery {
         let addresses = DiscoveryAddresses {
             consul: settings.consul.iter().find_map(|listener| for_containers(listener.address)),
             dns: settings.dns.iter().copied().find_map(for_containers),
+            zookeeper: None,
         };
         let setup = DiscoverySetup {
             agent: agent(handle, &settings),
@@ -251,7 +253,7 @@ fn agent(handle: &StoreHandle, settings: &DiscoverySettings) -> AgentInfo {
 }
 
 /// Shims relay only IPv4.
-fn for_containers(listener: SocketAddr) -> Option<SocketAddrV4> {
+pub(crate) fn for_containers(listener: SocketAddr) -> Option<SocketAddrV4> {
     match listener {
         _ if listener.ip().is_unspecified() => {
             Some(SocketAddrV4::new(Ipv4Addr::LOCALHOST, listener.port()))

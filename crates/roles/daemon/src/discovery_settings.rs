@@ -2,11 +2,9 @@
 //! an empty one returns to the default.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, fs, io};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use synod_consul::{
     AclConfig, DEFAULT_DATACENTER, check_exposure, parse_datacenter, read_management_token,
@@ -14,8 +12,9 @@ use synod_consul::{
 use synod_crypto::{ClientAuth, server_config};
 use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{Failure, FailureKind};
-use synod_sys::file::{self, Durability};
 use tokio_rustls::rustls::ServerConfig;
+
+use crate::listener_settings::{self, absolute, bind_failure, items, parse_address, usage};
 
 pub(crate) const LISTEN_CONSUL: &str = "SYNOD_LISTEN_CONSUL";
 pub(crate) const LISTEN_DNS: &str = "SYNOD_LISTEN_DNS";
@@ -78,31 +77,17 @@ impl DiscoveryOptions {
 
     /// Saves the configured values for the next daemon.
     pub(crate) fn save(&self, data_dir: &DataDir) -> Result<()> {
-        let (saved, path) = (Self::load(data_dir)?, data_dir.path().join(FILE));
-        let merged = self.or(&saved);
-        if merged != saved {
-            file::replace(&path, &serde_json::to_vec(&merged)?, Durability::Durable)
-                .with_context(|| format!("cannot write {}", path.display()))?;
-        }
-        Ok(())
+        let saved = Self::load(data_dir)?;
+        listener_settings::save(data_dir, FILE, &self.or(&saved), &saved)
     }
 
     fn load(data_dir: &DataDir) -> Result<Self> {
-        let path = data_dir.path().join(FILE);
-        match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            saved => saved
-                .with_context(|| format!("cannot read {}; repair or delete it", path.display())),
-        }
+        listener_settings::load(data_dir, FILE)
     }
 
     fn or(&self, saved: &Self) -> Self {
         let choose = |field: fn(&Self) -> &Option<String>| {
-            field(self)
-                .as_ref()
-                .or(field(saved).as_ref())
-                .filter(|value| !value.is_empty())
-                .cloned()
+            listener_settings::choose(field(self).as_deref(), field(saved).as_deref())
         };
         Self {
             listen_consul: choose(|it| &it.listen_consul),
@@ -215,39 +200,4 @@ impl ConsulListener {
         })?;
         Ok(Self { address, tls })
     }
-}
-
-pub(crate) fn bind_failure(variable: &str, address: SocketAddr, error: &io::Error) -> Failure {
-    let message =
-        format!("cannot listen on {address}: {error}; change {variable} (empty for none)");
-    Failure::new(FailureKind::Conflict, message)
-}
-
-fn items(list: Option<&str>) -> impl Iterator<Item = &str> {
-    list.into_iter().flat_map(|list| list.split(',')).map(str::trim)
-}
-
-/// Refuses port 0, because clients must find the same port after a restart.
-fn parse_address(variable: &str, text: &str) -> Result<SocketAddr, Failure> {
-    let address = text.parse().ok().filter(|address: &SocketAddr| address.port() != 0);
-    address.ok_or_else(|| {
-        usage(
-            variable,
-            format!("{text:?} must be an IP address and a fixed port, as in 127.0.0.1:PORT"),
-        )
-    })
-}
-
-/// The next daemon may start in another directory.
-fn absolute<'a>(variable: &str, path: Option<&'a str>) -> Result<Option<&'a Path>, Failure> {
-    match path.map(Path::new) {
-        Some(path) if path.is_relative() => {
-            Err(usage(variable, format!("{path:?} must be an absolute path")))
-        }
-        path => Ok(path),
-    }
-}
-
-fn usage(variable: &str, problem: impl fmt::Display) -> Failure {
-    Failure::new(FailureKind::Usage, format!("{variable}: {problem:#}"))
 }

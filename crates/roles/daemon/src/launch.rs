@@ -84,7 +84,10 @@ pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<A
             return Ok(client);
         }
         match start(data_dir).await {
-            Ok(()) => return Ok(client),
+            Ok(()) => {
+                warn_on_unserved_listener(data_dir, reporter);
+                return Ok(client);
+            }
             // Another command is starting a daemon, or an exiting daemon still holds the directory.
             Err(error)
                 if error.is::<DirectoryHeldError>() && response == ProbeReply::NoResponse =>
@@ -194,13 +197,26 @@ pub fn ignore_listeners() {
     IGNORES_LISTENERS.store(true, Ordering::Relaxed);
 }
 
+fn warn_on_unserved_listener(data_dir: &DataDir, reporter: &dyn Reporter) {
+    if !IGNORES_LISTENERS.load(Ordering::Relaxed)
+        && let Err(error) = settings::check_zookeeper_support(data_dir)
+    {
+        reporter.message(&format!("warning: {error:#}"));
+    }
+}
+
 /// Starts a daemon and waits until it is ready.
 pub async fn start(data_dir: &DataDir) -> Result<()> {
     // Validate the settings here, since the daemon could report errors only in its log.
     settings::check(data_dir, None)?;
-    let listeners =
-        ["SYNOD_GATEWAY_LISTEN", "SYNOD_LISTEN_CONSUL", "SYNOD_LISTEN_DNS", "SYNOD_LISTEN_XDS"]
-            .map(OsString::from);
+    let listeners = [
+        "SYNOD_GATEWAY_LISTEN",
+        "SYNOD_LISTEN_CONSUL",
+        "SYNOD_LISTEN_DNS",
+        "SYNOD_LISTEN_XDS",
+        "SYNOD_LISTEN_ZOOKEEPER",
+    ]
+    .map(OsString::from);
     let unset = if IGNORES_LISTENERS.load(Ordering::Relaxed) { &listeners[..] } else { &[] };
     spawn_daemon(data_dir, unset, &[]).await
 }

@@ -21,6 +21,7 @@ mod gateway_port;
 pub mod gateway_process;
 mod gateway_store;
 pub mod launch;
+mod listener_settings;
 mod measurements;
 mod member_tracker;
 mod node_store;
@@ -41,6 +42,8 @@ mod trusted_proxies;
 mod tunnel_ports;
 mod values;
 mod worker_api;
+mod zookeeper;
+mod zookeeper_settings;
 
 use std::io::Write;
 use std::process;
@@ -58,6 +61,7 @@ use crate::store_handle::StoreHandle;
 pub use discovery_settings::DiscoveryOptions;
 pub use options::{DaemonOptions, PodEnvironment};
 pub use removal::is_node_listed;
+pub use zookeeper_settings::ZooKeeperListenerOptions;
 
 /// Runs the daemon until shutdown.
 pub fn run(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {

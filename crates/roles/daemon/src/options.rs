@@ -9,6 +9,7 @@ use synod_k8s::Installation;
 use synod_operation::{Failure, FailureKind};
 
 use crate::discovery_settings::DiscoveryOptions;
+use crate::zookeeper_settings::ZooKeeperListenerOptions;
 
 /// The settings of a daemon. `synod daemon run --help` documents their formats and defaults.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +27,7 @@ pub struct DaemonOptions {
     pub otlp_compression: Option<String>,
     pub alerts: AlertOptions,
     pub discovery: DiscoveryOptions,
+    pub zookeeper: ZooKeeperListenerOptions,
     /// Print the startup result on stdout, and exit once no apps remain.
     pub detached: bool,
     /// Start only if a crashed daemon left its restart file.
@@ -71,6 +73,14 @@ impl DaemonOptions {
                 management_token_file: env_var("SYNOD_CONSUL_MANAGEMENT_TOKEN_FILE")?,
                 cert: env_var("SYNOD_CONSUL_CERT")?,
                 key: env_var("SYNOD_CONSUL_KEY")?,
+            },
+            zookeeper: ZooKeeperListenerOptions {
+                listen: env_var("SYNOD_LISTEN_ZOOKEEPER")?,
+                super_digest: env_var("SYNOD_ZOOKEEPER_SUPER_DIGEST")?,
+                quota: env_var("SYNOD_ZOOKEEPER_QUOTA")?,
+                cert: env_var("SYNOD_ZOOKEEPER_CERT")?,
+                key: env_var("SYNOD_ZOOKEEPER_KEY")?,
+                client_ca: env_var("SYNOD_ZOOKEEPER_CLIENT_CA")?,
             },
             ..Self::default()
         })

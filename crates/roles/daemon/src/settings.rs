@@ -8,10 +8,12 @@ use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
 use synod_proxy::PublicListener;
 
-use crate::discovery_settings::{DiscoveryOptions, LISTEN_XDS, bind_failure};
+use crate::discovery_settings::{DiscoveryOptions, LISTEN_XDS};
 use crate::gateway_port::PortChoice;
+use crate::listener_settings::bind_failure;
 use crate::options::DaemonOptions;
 use crate::public_settings::PublicSettings;
+use crate::zookeeper_settings::unsupported_reason;
 use crate::{flight_recorder, otlp_backend, trusted_proxies};
 
 /// Fails if a new daemon would reject the environment's settings. `health` comes from the running
@@ -34,7 +36,10 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
     let public = PublicSettings::load(data_dir, &options)?;
     let discovery = options.discovery.resolve(data_dir)?;
     let xds = options.discovery.xds_address(data_dir)?;
+    let zookeeper = options.zookeeper.resolve(data_dir)?;
     let Some(health) = health else { return Ok(()) };
+    // These ports stay bound, so that the other probes fail if they name the same port.
+    let _zookeeper_ports = zookeeper.map(|settings| settings.probe(data_dir)).transpose()?;
     discovery.map(|settings| settings.probe(data_dir)).transpose()?;
     let current_xds = DiscoveryOptions::default().xds_address(data_dir).ok().flatten();
     if let Some(address) = xds.filter(|address| current_xds != Some(*address)) {
@@ -55,6 +60,20 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
              takes a free one"
         );
         return Err(Failure::new(FailureKind::Conflict, message).into());
+    }
+    Ok(())
+}
+
+/// Fails if the environment requests a ZooKeeper listener that a daemon in `data_dir` cannot serve.
+///
+/// This is not part of [`check`], because a command such as `synod join` must be able to start the
+/// daemon without the listener.
+pub fn check_zookeeper_support(data_dir: &DataDir) -> Result<()> {
+    let options = DaemonOptions::from_env()?;
+    if options.zookeeper.listen.as_ref().is_some_and(|listen| !listen.is_empty())
+        && let Some(reason) = unsupported_reason(data_dir, &options)?
+    {
+        return Err(Failure::new(FailureKind::Usage, reason).into());
     }
     Ok(())
 }

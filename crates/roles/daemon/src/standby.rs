@@ -157,6 +157,7 @@ fn health(node: &str, started_ms: u64) -> DaemonHealth {
         gateway_listen: Vec::new(),
         consul_listen: Vec::new(),
         dns_listen: Vec::new(),
+        zookeeper_listen: Vec::new(),
         api_port: None,
         started_ms,
         kubernetes: None,

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use synod_alerts::AlertOptions;
-use synod_daemon::{DaemonOptions, DiscoveryOptions};
+use synod_daemon::{DaemonOptions, DiscoveryOptions, ZooKeeperListenerOptions};
 
 /// The daemon's settings.
 #[derive(Clone, Debug, Args)]
@@ -109,6 +109,39 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "FILE", env = "SYNOD_CONSUL_KEY")]
     consul_key: Option<String>,
 
+    /// Serve ZooKeeper's protocol at these addresses, such as 127.0.0.1:2181; empty for none
+    /// [default: the previous daemon's list]
+    #[arg(long, value_name = "ADDRESS,...", env = "SYNOD_LISTEN_ZOOKEEPER")]
+    listen_zookeeper: Option<String>,
+
+    /// The digest identity that bypasses ZooKeeper's ACLs; empty for none [default: the previous
+    /// daemon's identity]
+    #[arg(
+        long,
+        value_name = "USER:DIGEST",
+        env = "SYNOD_ZOOKEEPER_SUPER_DIGEST",
+        hide_env_values = true
+    )]
+    zookeeper_super_digest: Option<String>,
+
+    /// Limit the size of ZooKeeper's tree, or `none` [default: the previous limit, else 2GiB]
+    #[arg(long, value_name = "SIZE", env = "SYNOD_ZOOKEEPER_QUOTA")]
+    zookeeper_quota: Option<String>,
+
+    /// Serve ZooKeeper's protocol with this PEM certificate, except at tcp:// addresses [default: the
+    /// previous daemon's file]
+    #[arg(long, value_name = "FILE", env = "SYNOD_ZOOKEEPER_CERT")]
+    zookeeper_cert: Option<String>,
+
+    /// The private key of --zookeeper-cert [default: the previous daemon's file]
+    #[arg(long, value_name = "FILE", env = "SYNOD_ZOOKEEPER_KEY")]
+    zookeeper_key: Option<String>,
+
+    /// Require ZooKeeper's TLS clients to have a certificate from these PEM roots [default: the
+    /// previous daemon's file]
+    #[arg(long, value_name = "FILE", env = "SYNOD_ZOOKEEPER_CLIENT_CA")]
+    zookeeper_client_ca: Option<String>,
+
     /// Run in the background: report the start on stdout, and exit with the last app
     #[arg(long, hide = true)]
     detached: bool,
@@ -146,6 +179,14 @@ impl From<RunArgs> for DaemonOptions {
                 management_token_file: args.consul_management_token_file,
                 cert: args.consul_cert,
                 key: args.consul_key,
+            },
+            zookeeper: ZooKeeperListenerOptions {
+                listen: args.listen_zookeeper,
+                super_digest: args.zookeeper_super_digest,
+                quota: args.zookeeper_quota,
+                cert: args.zookeeper_cert,
+                key: args.zookeeper_key,
+                client_ca: args.zookeeper_client_ca,
             },
             detached: args.detached,
             successor: args.successor,

@@ -110,6 +110,7 @@ impl SeedRun<'_> {
             .env_remove("SYNOD_LISTEN_CONSUL")
             .env_remove("SYNOD_LISTEN_DNS")
             .env_remove("SYNOD_LISTEN_XDS")
+            .env_remove("SYNOD_LISTEN_ZOOKEEPER")
             .env_remove("SYNOD_ENDPOINT")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

@@ -233,9 +233,11 @@ pub(super) async fn start(context: &StartContext<'_>) -> Result<DaemonComponents
         request_stats: request_stats_callback(Arc::clone(view)),
         usage_reader: usage_reader.clone(),
         connections: metrics.clone(),
+        extra_metrics: context.zookeeper.metrics_writer(),
         exits_when_idle: options.detached
             && store_handle.peers.is_none()
-            && !context.discovery.is_enabled(),
+            && !context.discovery.is_enabled()
+            && !context.zookeeper.is_enabled(),
         extra_routes,
     };
     let api = AdminApi::new(api_deps, front_tasks.clone());

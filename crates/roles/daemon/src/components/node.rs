@@ -58,6 +58,7 @@ impl NodeComponents {
             gateway_listen: data_plane.public_listeners().to_vec(),
             consul_listen: consul.iter().map(|it| it.address.to_string()).collect(),
             dns_listen: dns.iter().map(ToString::to_string).collect(),
+            zookeeper_listen: context.zookeeper.addresses.iter().map(ToString::to_string).collect(),
             api_port: None,
             started_ms: now_ms(),
             kubernetes: options.kubernetes.as_ref().map(|pod| pod.installation.clone()),
@@ -99,7 +100,7 @@ impl NodeComponents {
             context.agent_tasks.spawn(TaskKind::long_running("node-liveness"), liveness);
             return Ok(app_server);
         }
-        agent_options.discovery = context.discovery.addresses;
+        agent_options.discovery = context.zookeeper.add_for_containers(context.discovery.addresses);
         agent_options.probes = context.probes.clone();
         agent_options.tokens = Some(app_server.tokens().clone());
         agent_options.programs = crate::programs::source(data_dir, store_handle, values.clone());

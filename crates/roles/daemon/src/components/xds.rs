@@ -16,7 +16,8 @@ use tokio::sync::watch;
 
 use super::StartContext;
 use crate::data_plane::DataPlaneHandle;
-use crate::discovery_settings::{LISTEN_XDS, bind_failure};
+use crate::discovery_settings::LISTEN_XDS;
+use crate::listener_settings::bind_failure;
 
 const CONNECTIONS_MAX: usize = 1024;
 
