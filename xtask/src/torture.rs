@@ -76,6 +76,9 @@ fn command(root: &Path, arguments: &[OsString]) -> anyhow::Result<Command> {
     if !is_given("--dir") {
         command.arg("--dir").arg(root.join("target/torture"));
     }
+    if !is_given("--clients") {
+        command.arg("--clients").arg(root.join("target/clients"));
+    }
     command.args(arguments);
     Ok(command)
 }

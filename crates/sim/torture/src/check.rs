@@ -4,6 +4,7 @@
 //! alone, however long the history ([`responses`]), and revisions must respect the real-time order
 //! of calls ([`order`]). [`register`] ignores revisions and searches for a linearization instead.
 
+pub(crate) mod curator;
 pub(crate) mod indexes;
 pub(crate) mod leases;
 pub(crate) mod locks;

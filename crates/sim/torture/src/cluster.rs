@@ -32,6 +32,7 @@ const CLIENT_PORT: u16 = 2379;
 const CONSUL_PORT: u16 = 8500;
 const PEER_PORT: u16 = 2380;
 const NATIVE_PORT: u16 = 7979;
+const ZOOKEEPER_PORT: u16 = 2181;
 /// Added to the ports of an [`ExtraMember`].
 const EXTRA_PORT_OFFSET: u16 = 1000;
 
@@ -41,6 +42,7 @@ pub(crate) struct ClusterEnv {
     pub(crate) consensus: ConsensusProtocol,
     /// Whether members that start from now on serve Consul's API.
     pub(crate) serves_consul: bool,
+    pub(crate) serves_zookeeper: bool,
     pub(crate) member_count: usize,
     pub(crate) dir: PathBuf,
     pub(crate) network: MemberNetwork,
@@ -114,6 +116,10 @@ impl ProcessCluster {
 
     pub(crate) fn consul_address(&self, index: usize) -> String {
         format!("{}:{CONSUL_PORT}", self.env.network.address(index))
+    }
+
+    pub(crate) fn zookeeper_address(&self, index: usize) -> String {
+        format!("{}:{ZOOKEEPER_PORT}", self.env.network.address(index))
     }
 
     fn native_address(&self, index: usize) -> String {
@@ -201,6 +207,9 @@ impl ProcessCluster {
         }
         if self.env.serves_consul && port_offset == 0 {
             command.args(["--listen-consul", &self.consul_address(index)]);
+        }
+        if self.env.serves_zookeeper && port_offset == 0 {
+            command.args(["--listen-zookeeper", &self.zookeeper_address(index)]);
         }
         if let Some(clocks) = &self.env.clocks {
             clocks.configure(index, &mut command)?;

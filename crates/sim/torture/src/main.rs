@@ -40,6 +40,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use clap::Parser;
 
+use crate::client::curator::CuratorProgram;
 use crate::cluster::ClusterEnv;
 use crate::consensus::ConsensusProtocol;
 use crate::disk::SmallDisk;
@@ -73,6 +74,7 @@ fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
         return apps::run(options, seed);
     }
     let is_sandboxed = sandbox::enter()?;
+    let curator = CuratorProgram::find(options)?;
     let dir = options.dir.join(format!("{seed}-{}", now.as_secs()));
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let dir = dir.canonicalize()?;
@@ -85,7 +87,7 @@ fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
         tokio::select! {
             biased;
             _ = tokio::signal::ctrl_c() => None,
-            result = run(options, seed, env) => Some(result),
+            result = run(options, seed, env, curator.as_ref()) => Some(result),
         }
     });
     let Some(result) = result else {
@@ -110,13 +112,18 @@ fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-async fn run(options: &TortureArgs, seed: u64, env: ClusterEnv) -> anyhow::Result<Vec<String>> {
+async fn run(
+    options: &TortureArgs,
+    seed: u64,
+    env: ClusterEnv,
+    curator: Option<&CuratorProgram>,
+) -> anyhow::Result<Vec<String>> {
     if options.leaks {
         return leaks::run(options.minutes(), seed, env).await;
     }
     println!("seed {seed}, data in {}", env.dir.display());
     let mut report = TortureReport::default();
-    let result = torture::run(options, seed, env, &mut report).await;
+    let result = torture::run(options, seed, env, curator, &mut report).await;
     println!("\n{report}");
     result
 }
@@ -145,6 +152,7 @@ fn create_env(
         synod,
         consensus,
         serves_consul: false,
+        serves_zookeeper: false,
         member_count,
         dir: dir.to_owned(),
         network,

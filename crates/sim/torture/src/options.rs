@@ -49,6 +49,14 @@ pub(crate) struct TortureArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "leaks")]
     pub(crate) from: Option<PathBuf>,
 
+    /// Fails instead of skipping Curator's lock if Java or the jars are missing [default: with CI=true]
+    #[arg(long, conflicts_with_all = ["apps", "consensus", "from", "leaks"])]
+    pub(crate) curator: bool,
+
+    /// The directory that `interop/install.sh` has filled
+    #[arg(long, value_name = "DIR", default_value = "target/clients")]
+    pub(crate) clients: PathBuf,
+
     /// Directory for data, logs and histories, which are removed if the run passes
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,

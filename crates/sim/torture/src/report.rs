@@ -18,6 +18,7 @@ pub(crate) struct TortureReport {
     locks: usize,
     consul_locks: usize,
     pub(crate) consul_reads: usize,
+    pub(crate) curator_holds: usize,
     longest_write_gap: Duration,
     pub(crate) faults: BTreeMap<ClusterFault, u32>,
 }
@@ -80,6 +81,10 @@ impl fmt::Display for TortureReport {
                 "Consul's clients held {} locks and read {} indexes",
                 self.consul_locks, self.consul_reads
             )?;
+        }
+        match self.curator_holds {
+            0 => writeln!(f, "Curator's lock was NOT TESTED")?,
+            holds => writeln!(f, "Curator's lock was held {holds} times")?,
         }
         writeln!(f, "faults: {}", faults.join(", "))?;
         write!(

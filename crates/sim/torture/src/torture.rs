@@ -10,6 +10,7 @@ use serde::Serialize;
 use synod_base::Xoshiro256;
 
 use crate::client::consul;
+use crate::client::curator::CuratorProgram;
 use crate::client::load::{LoadGenerator, RoundContext};
 use crate::client::native::PbftClients;
 use crate::cluster::{ClusterEnv, ProcessCluster};
@@ -29,11 +30,13 @@ pub(crate) async fn run(
     args: &TortureArgs,
     seed: u64,
     mut env: ClusterEnv,
+    curator: Option<&CuratorProgram>,
     report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
     let mut rng = Xoshiro256::new(seed);
     // An earlier release may lack the flag, so its members get it with the upgrade.
     env.serves_consul = env.consensus == ConsensusProtocol::Raft && args.from.is_none();
+    env.serves_zookeeper = curator.is_some();
     let mut cluster = ProcessCluster::start(env).await.context("failed to start the cluster")?;
     let upgrade = args.from.is_some().then(|| args.synod.canonicalize()).transpose()?;
     let mut nemesis = Nemesis::new(args.faults(), &cluster, upgrade, rng.fork(0));
@@ -48,8 +51,16 @@ pub(crate) async fn run(
             clock.now() + ROUND_DURATION
         };
         let round = RoundContext::new(clock, number, &serials);
-        let violations =
-            self::run_round(&mut cluster, &mut nemesis, &mut rng, round, round_end, report).await;
+        let violations = self::run_round(
+            &mut cluster,
+            &mut nemesis,
+            &mut rng,
+            curator,
+            round,
+            round_end,
+            report,
+        )
+        .await;
         report.faults.clone_from(&nemesis.counts);
         let mut violations = violations?;
         violations.extend(cluster.panics()?);
@@ -67,10 +78,16 @@ async fn run_round(
     cluster: &mut ProcessCluster,
     nemesis: &mut Nemesis,
     rng: &mut Xoshiro256,
+    curator: Option<&CuratorProgram>,
     round: RoundContext,
     round_end: Micros,
     report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
+    // The workers stop with each round, because comparing the members needs an idle cluster.
+    let workers = match curator {
+        Some(program) => Some(program.start(cluster).await?),
+        None => None,
+    };
     let first_revision = members::newest_revision(cluster).await? + 1;
     let (clock, started) = (round.clock, round.clock.now());
     let pbft = cluster.pbft().map(PbftClients::new);
@@ -94,7 +111,15 @@ async fn run_round(
         history.consul = consul.await.context("a Consul client panicked")?;
     }
     report.add(&history, (started, ended));
+    let holds = match workers {
+        Some(workers) => check::curator::check(&workers.finish().await?),
+        None => Ok(0),
+    };
     let (log, mut violations) = members::compare(cluster, first_revision, last_revision).await?;
+    match holds {
+        Ok(holds) => report.curator_holds += holds,
+        Err(violation) => violations.push(format!("{violation}; see curator.txt")),
+    }
     violations.extend(pbft.iter().flat_map(PbftClients::faulty_member_violations));
     violations.extend(check::all(&round.key_prefix(), &history, &log));
     println!(
