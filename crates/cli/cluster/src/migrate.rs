@@ -1,4 +1,4 @@
-//! `synod migrate`: copies a running etcd or Consul to a running Synod cluster.
+//! `synod migrate`: copies a running etcd, Consul or ZooKeeper to a running Synod cluster.
 
 mod access;
 
@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
 use synod_migrate::consul::{ConsulEndpoint, ConsulMigration};
+use synod_migrate::zookeeper::ZooKeeperMigration;
 use synod_migrate::{MigrationOptions, MigrationOutcome};
 use synod_operation::{Failure, FailureKind};
 use synod_term::Exit;
@@ -14,7 +15,7 @@ use access::{SourceAccess, TargetAccess};
 
 const DEFAULT_TARGET: &str = "http://127.0.0.1:2379";
 
-/// Copy the keys of a running etcd or Consul to a Synod cluster.
+/// Copy the data of a running etcd, Consul or ZooKeeper to a Synod cluster.
 ///
 /// From etcd, copies the keys and leases at one revision, then applies every later change until the
 /// target has caught up. Nothing is written to etcd. Users and roles are not copied, and watchers
@@ -25,6 +26,9 @@ const DEFAULT_TARGET: &str = "http://127.0.0.1:2379";
 /// with the new addresses.
 ///
 /// From Consul, copies the keys and their flags once. Sessions, services and tokens are not copied.
+///
+/// From ZooKeeper, copies the nodes with their data, ACLs and stats. Sessions and ephemeral nodes are
+/// not copied. To cut over, stop the programs that write, and run again with --replace.
 #[derive(Debug, Args)]
 pub struct MigrateArgs {
     /// The members of the source etcd, such as etcd://10.0.0.1:2379,10.0.0.2:2379; write https://
@@ -32,14 +36,16 @@ pub struct MigrateArgs {
     #[arg(value_name = "etcd://HOST:PORT,...", required_unless_present = "from")]
     source: Option<String>,
 
-    /// The source, in place of the argument: etcd://HOST:PORT or consul://HOST:PORT (consuls:// for TLS)
+    /// The source, in place of the argument: etcd://HOST:PORT, consul://HOST:PORT (consuls:// for TLS)
+    /// or zookeeper://HOST:PORT,...
     #[arg(long, value_name = "URL", conflicts_with = "source")]
     from: Option<String>,
 
     #[command(flatten)]
     source_access: SourceAccess,
 
-    /// The client URL of a member of the target cluster; from Consul, its --listen-consul address
+    /// The client URL of a member of the target cluster; from Consul, its --listen-consul address;
+    /// from ZooKeeper, its --listen-native address as synod://HOST:PORT
     #[arg(
         long,
         env = "SYNOD_ENDPOINT",
@@ -51,7 +57,7 @@ pub struct MigrateArgs {
     #[command(flatten)]
     target_access: TargetAccess,
 
-    /// Copy only keys with this prefix
+    /// Copy only keys with this prefix; from ZooKeeper, only the subtree at this path
     #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
 
@@ -79,6 +85,9 @@ async fn execute(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
     {
         bail!(usage("token files apply only to a consul:// source"));
     }
+    if matches!(source.split_once("://"), Some(("zookeeper" | "zookeepers", _))) {
+        return zookeeper_migration(args, source)?.run(&session.terminal).await.map(exit_code);
+    }
     let options = MigrationOptions {
         source,
         source_access: args.source_access.access(),
@@ -88,9 +97,30 @@ async fn execute(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
         follow: args.follow,
         replace: args.replace,
     };
-    Ok(match synod_migrate::run(&options, Box::new(session.terminal)).await? {
+    synod_migrate::run(&options, Box::new(session.terminal)).await.map(exit_code)
+}
+
+fn exit_code(outcome: MigrationOutcome) -> Exit {
+    match outcome {
         MigrationOutcome::Complete => Exit::Success,
         MigrationOutcome::Interrupted => Exit::Interrupted,
+    }
+}
+
+fn zookeeper_migration(args: &MigrateArgs, source: String) -> Result<ZooKeeperMigration> {
+    if args.follow {
+        bail!(usage(
+            "--follow applies only to etcd; to copy ZooKeeper's later changes, run again with --replace"
+        ));
+    }
+    Ok(ZooKeeperMigration {
+        source,
+        source_access: args.source_access.access(),
+        target: args.to.clone(),
+        target_access: args.target_access.access(),
+        prefix: args.prefix.clone(),
+        replace: args.replace,
+        quota_bytes: synod_zookeeper_front::DEFAULT_QUOTA_BYTES,
     })
 }
 

@@ -177,7 +177,7 @@ pub(crate) fn none_if_missing<T>(result: Result<T, Error>) -> Result<Option<T>, 
 
 /// Parses a URL into `host:port` endpoints. Each may repeat the scheme, as in etcdctl's
 /// `--endpoints`.
-fn parse_endpoints(url: &str, scheme: &str) -> Option<Vec<String>> {
+pub(crate) fn parse_endpoints(url: &str, scheme: &str) -> Option<Vec<String>> {
     let members = url.strip_prefix(scheme)?.split(',');
     let members = members.map(|member| {
         let member = member.strip_prefix(scheme).unwrap_or(member).trim_end_matches('/');

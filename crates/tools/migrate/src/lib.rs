@@ -1,5 +1,5 @@
 //! Copies the keys and leases of a running etcd to a running Synod cluster.
-//! For Consul, see [`consul`].
+//! For the other sources, see [`consul`] and [`zookeeper`].
 //!
 //! The keys are copied at one revision. Later changes are then replayed in order, until the target
 //! is in sync and clients can cut over. An interrupted migration is safe to repeat, because a copy
@@ -20,6 +20,7 @@ mod preflight;
 mod progress;
 mod source_health;
 mod write;
+pub mod zookeeper;
 
 use std::cell::Cell;
 use std::time::SystemTime;

@@ -20,7 +20,8 @@ pub(super) struct SourceAccess {
     #[arg(long, value_name = "FILE", requires = "source_cert")]
     source_key: Option<PathBuf>,
 
-    /// Authenticate to the source as this user, who must be able to read all keys to copy
+    /// Authenticate to the source as this user, who must be able to read all keys to copy; for
+    /// ZooKeeper, a digest user
     #[arg(long, value_name = "NAME", requires = "source_password_file")]
     source_user: Option<String>,
 
