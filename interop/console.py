@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import console_async
+import console_zookeeper
 from console_stage import PATIENCE_MS, ask, origin, staged, window
 from playwright.sync_api import expect
 
@@ -249,10 +250,12 @@ def main(synod, clients):
     with staged(Path(synod)) as (stage, browser):
         stage.manifest.write_text(stage.manifest.read_text() + MORE)
         (stage.manifest.parent / "picky.py").write_text(PICKY)
+        console_zookeeper.enable(stage)
         first = re.search("console: (\\S+)", stage.up())[1]
         stage.synod("event", "publish", "--app", "shop", "odd.thing", "--subject", MARKUP)
         stage.synod("event", "publish", "--app", "shop", "refund.asked")
         watched = Watched(browser, stage.link("--name", "a tester"))
+        console_zookeeper.browse_the_tree(stage, watched, clients, MARKUP, SECRET)
         with stage.load(per_second=10):
             trace = from_a_red_edge_to_the_change(stage, watched)
             values_change_on_open_pages(stage, watched)
@@ -260,6 +263,7 @@ def main(synod, clients):
             checkout = watched.open("/sagas?state=undone").locator("tbody th a").first.get_attribute("href")
             watched.open("/assets/icon.svg")
             pages = PAGES | {trace: "#span .differences", saga: ".course button", checkout: ".course .said"}
+            pages |= console_zookeeper.PAGES
             every_page(browser, first, {}, pages, axe)
             for look in [{"scheme": "dark"}, {"width": 375}]:
                 every_page(browser, stage.link(), look, pages, axe)

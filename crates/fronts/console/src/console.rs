@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use synod_agent::{EnvironmentStore, UsageReader};
 use synod_deploy::Deployer;
@@ -101,6 +101,8 @@ pub struct ConsoleState {
     pub(crate) versions: VersionHistory,
     pub(crate) tasks: Tasks,
     pub(crate) diagnoses: DiagnosisCache,
+    /// The keyspace of ZooKeeper's tree, once it has been found.
+    pub(crate) tree_keyspace: OnceLock<KeyspaceId>,
 }
 
 impl Console {
@@ -129,6 +131,7 @@ impl Console {
                 .map_or_else(|| LogReader::new(&deps.data_dir), ClusterView::log_reader),
             addresses: AddressStore::for_node(Arc::clone(&deps.store), &deps.node),
             diagnoses: DiagnosisCache::default(),
+            tree_keyspace: OnceLock::new(),
             deps,
             grants,
             versions,

@@ -44,6 +44,7 @@ mod series;
 mod traffic;
 mod versions;
 mod window;
+mod znode_tree;
 
 pub use console::{Console, ConsoleDeps, DiagnoseFn, MemberReport, MemberReportsFn, WatchReport};
 pub use front::ConsoleFront;

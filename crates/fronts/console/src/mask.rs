@@ -21,12 +21,16 @@ pub(crate) fn compact(bytes: &[u8]) -> String {
     format_value(bytes, false)
 }
 
+pub(crate) fn may_contain_environment(bytes: &[u8]) -> bool {
+    bytes.windows(4).any(|window| window == b"\"env")
+}
+
 fn format_value(bytes: &[u8], is_pretty: bool) -> String {
     let mut writer = MaskingWriter { text: String::new(), is_pretty };
     match (serde_json::from_slice(bytes), str::from_utf8(bytes)) {
         (Ok(value), _) => writer.write_value(value, 0, false),
         // Only JSON can be masked, so other text is hidden if it seems to contain an environment.
-        (_, Ok(text)) if !text.contains("\"env") => writer.text = truncate(text, CHARS_MAX),
+        (_, Ok(text)) if !may_contain_environment(bytes) => writer.text = truncate(text, CHARS_MAX),
         _ => return format!("{} bytes that are not shown", bytes.len()),
     }
     truncate(&writer.text, CHARS_MAX)

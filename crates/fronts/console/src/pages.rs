@@ -21,6 +21,7 @@ mod store;
 mod trace;
 mod traces;
 mod values;
+mod znodes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +66,7 @@ pub(crate) fn router() -> Router<Console> {
         .route("/subscription", page(events::subscription))
         .route("/trace", page(trace::show))
         .route("/traces", page(traces::list))
+        .route("/znodes", page(znodes::show))
         .fallback(page(async |_, _| Err(PageError::not_found("The console has no such page."))))
 }
 

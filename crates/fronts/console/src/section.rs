@@ -25,7 +25,7 @@ pub(crate) const SECTIONS: &[MenuSection] = &[
     MenuSection { title: "Secrets", paths: &["/secrets", "/secret"], key: 'x', icon: "M3.5 7.5h9v6h-9zM5.5 7.5v-2.5a2.5 2.5 0 0 1 5 0v2.5" },
     MenuSection { title: "Events", paths: &["/events", "/subscription"], key: 'e', icon: "M9 1.5l-5.5 7.5h4l-.5 5.5 5.5-7.5h-4z" },
     MenuSection { title: "Sagas", paths: &["/sagas", "/saga"], key: 'a', icon: "M2 13h4v-4.5h4v-4.5h4" },
-    MenuSection { title: "Store", paths: &["/store", "/keys"], key: 'k', icon: "M3 4c0-2.6 10-2.6 10 0s-10 2.6-10 0v8c0 2.6 10 2.6 10 0v-8M3 8c0 2.6 10 2.6 10 0" },
+    MenuSection { title: "Store", paths: &["/store", "/keys", "/znodes"], key: 'k', icon: "M3 4c0-2.6 10-2.6 10 0s-10 2.6-10 0v8c0 2.6 10 2.6 10 0v-8M3 8c0 2.6 10 2.6 10 0" },
     MenuSection { title: "Gateway", paths: &["/gateway"], key: 'w', icon: "M1.5 8h8M7 5.5l2.5 2.5-2.5 2.5M8.5 2.5h5v11h-5" },
     MenuSection { title: "Nodes", paths: &["/nodes"], key: 'n', icon: "M2.5 2.5h11v4.5h-11zM2.5 9h11v4.5h-11zM5 4.75h1M5 11.25h1" },
 ];

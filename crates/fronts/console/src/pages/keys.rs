@@ -10,6 +10,7 @@ use crate::error::PageError;
 use crate::frame::{PageFrame, PageResult, render};
 use crate::link::PageUrl;
 use crate::mask;
+use crate::znode_tree::ZnodeTree;
 
 const PAGE_SIZE: usize = 100;
 const HISTORY_MAX: usize = 10;
@@ -18,6 +19,7 @@ const HISTORY_MAX: usize = 10;
 #[template(path = "keys.html")]
 struct KeysPage {
     frame: PageFrame,
+    has_tree: bool,
     /// The apps that have a keyspace.
     spaces: Vec<String>,
     count: Count,
@@ -69,8 +71,10 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
         None => (Vec::new(), ""),
     };
     let spaces = opened.into_keys().collect();
+    let has_tree = ZnodeTree::find(&console).await.is_some();
     render(&KeysPage {
         frame,
+        has_tree,
         spaces,
         count: Count(found.count as u64),
         keys,

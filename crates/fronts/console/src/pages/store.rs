@@ -7,6 +7,8 @@ use tokio::time::timeout;
 use crate::console::{Console, MemberReport};
 use crate::display::{Count, Quantity, StatusLabel};
 use crate::frame::{PageFrame, PageResult, STORE_TIMEOUT, render};
+use crate::link::PageUrl;
+use crate::znode_tree::ZnodeTree;
 
 const LISTED_MAX: usize = 50;
 
@@ -14,6 +16,7 @@ const LISTED_MAX: usize = 50;
 #[template(path = "store.html")]
 struct StorePage {
     frame: PageFrame,
+    has_tree: bool,
     members: Vec<StoreMemberRow>,
     keyspaces: Vec<KeyspaceRow>,
     /// `None` if no member reports its watches.
@@ -33,8 +36,8 @@ struct StoreMemberRow {
 }
 
 struct KeyspaceRow {
-    /// Empty for Synod's own.
-    app: String,
+    name: String,
+    link: PageUrl,
     keys: Count,
     revision: Count,
     live: Quantity,
@@ -63,8 +66,12 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let membership = async {
         with_timeout(deps.cluster.members(Consistency::Serializable)).await.unwrap_or_default()
     };
-    let (membership, reports, keyspaces, leases) =
-        tokio::join!(membership, (deps.member_reports)(), keyspaces(&console), leases(&console));
+    let keyspaces = async {
+        let tree = ZnodeTree::find(&console).await.map(|tree| tree.keyspace);
+        (tree, keyspaces(&console, &frame, tree).await)
+    };
+    let (membership, reports, (tree, keyspaces), leases) =
+        tokio::join!(membership, (deps.member_reports)(), keyspaces, leases(&console));
     // Members on other machines are not queried, so their status is unknown.
     let queried_all = deps.cluster.watched_ranges().is_some()
         || reports.iter().any(|report| report.watched.is_some());
@@ -77,8 +84,10 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
             .iter()
             .find(|(_, keyspace_id)| u64::from(keyspace_id.get()) == id)
             .map(|(app, _)| format!("app/{app}"));
-        app_label.unwrap_or_else(|| {
-            if id == u64::from(SYNOD.get()) { "synod".to_owned() } else { format!("number {id}") }
+        app_label.unwrap_or_else(|| match u32::try_from(id).ok().map(KeyspaceId::new) {
+            Some(SYNOD) => "synod".to_owned(),
+            Some(id) if Some(id) == tree => synod_znode::KEYSPACE.to_owned(),
+            _ => format!("number {id}"),
         })
     };
     let mut watched = Vec::new();
@@ -101,6 +110,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
         leases.map_or((Vec::new(), None), |(leases, count)| (leases, Some(count)));
     render(&StorePage {
         frame,
+        has_tree: tree.is_some(),
         members,
         keyspaces,
         watched: queried_all.then_some(watched),
@@ -114,15 +124,22 @@ async fn with_timeout<T, E>(request: impl Future<Output = Result<T, E>>) -> Opti
     timeout(STORE_TIMEOUT, request).await.ok()?.ok()
 }
 
-async fn keyspaces(console: &Console) -> Vec<KeyspaceRow> {
-    let app_keyspaces = console.deps.subscriptions.keyspaces().opened();
-    let all: Vec<(String, KeyspaceId)> =
-        [(String::new(), SYNOD)].into_iter().chain(app_keyspaces).collect();
+async fn keyspaces(
+    console: &Console,
+    frame: &PageFrame,
+    tree: Option<KeyspaceId>,
+) -> Vec<KeyspaceRow> {
+    let mut all = vec![("synod".to_owned(), frame.link("/keys"), SYNOD)];
+    for (app, id) in console.deps.subscriptions.keyspaces().opened() {
+        all.push((format!("app/{app}"), frame.link("/keys").with("space", app), id));
+    }
+    all.extend(tree.map(|id| (synod_znode::KEYSPACE.to_owned(), frame.link("/znodes"), id)));
     let mut keyspaces = Vec::new();
-    for (app, id) in all {
+    for (name, link, id) in all {
         let Some(stats) = with_timeout(console.deps.store.stats(id)).await else { break };
         keyspaces.push(KeyspaceRow {
-            app,
+            name,
+            link,
             keys: Count(stats.keys),
             revision: Count(stats.revision.get()),
             live: Quantity::bytes(stats.live_bytes),
