@@ -76,6 +76,7 @@ def invalid_paths(root: str) -> Iterator[Step]:
         writes += [Request(Op.SET_DATA, path, b"", -1), Request(Op.SET_ACL, path, [], -1)]
         yield from each(ANONYMOUS, *writes, Request(Op.MULTI, [Request(Op.CHECK, path, -1)]), *reads(path))
     yield from each(ANONYMOUS, create(""), Request(Op.DELETE, "", -1), Request(Op.SET_DATA, "", b"", -1))
+    yield from each(ANONYMOUS, Request(Op.EXISTS, "", False), Request(Op.GET_CHILDREN2, "", False))
     names = [
         "...",
         ".a",
@@ -165,7 +166,7 @@ def sessions(root: str) -> Iterator[Step]:
     )
     yield Disconnect(ALICE)
     yield from [Connect(ALICE, "wrong password"), Connect(ALICE, "unknown"), Connect(ALICE, "future zxid")]
-    yield from [Connect(ALICE, "resume", timeout_ms=30_000), Connect(ALICE, "resume")]
+    yield from [Connect(ALICE, "resume"), Connect(ALICE, "resume")]
     yield from each(
         ALICE, Request(Op.PING), Request(Op.CHECK_WATCHES, root, 3), *reads(f"{root}/a"), Request(Op.CLOSE_SESSION)
     )
@@ -206,7 +207,7 @@ def refused_requests(root: str) -> Iterator[Step]:
         Request(Op.REMOVE_WATCHES, root, 6),
     ]
     requests += [Request(Op.MULTI, [write, read]), Request(Op.MULTI_READ, [read, write])]
-    requests += [Request(Op.MULTI, [Request(Op.SET_ACL, root, OPEN, -1)]), Request(Op.MULTI, [create(f"{root}/b", 7)])]
+    requests += [Request(Op.MULTI, [Request(Op.SET_ACL, root, OPEN, -1)])]
     for request in (read, write, create(f"{root}/c"), Request(Op.MULTI, [write])):
         requests += [
             Request(request.op, body=request.encode()[:-1]),

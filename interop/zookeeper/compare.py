@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from cases import CASES
-from differences import CLOSED, DIFFERENCES
+from differences import CLOSED, DIFFERENCES, normalize
 from generate import SUPER, Connect, Disconnect, Generator, Send, Step, digest, set_up
 from harness import RealZooKeeper, SynodCluster, against_zookeeper
 from wire import Connection, Event, Op, Reply, Request, Session, Stat
@@ -118,7 +118,7 @@ class Side:
         password = "same password" if session.password == known.password else f"{len(session.password)} new bytes"
         return [version, timeout_ms, self.session_names[session.id], password, *rest]
 
-    def normalize(self, value: Any) -> Any:
+    def rename(self, value: Any) -> Any:
         """Replaces the session ids and times that the server has chosen, and marks its zxids."""
         if isinstance(value, Stat):
             return value._asdict() | {
@@ -127,7 +127,7 @@ class Side:
                 "mtime": self.describe_time(value.mzxid, value.mtime),
                 "ephemeral_owner": self.session_names.get(value.ephemeral_owner, value.ephemeral_owner),
             }
-        return [self.normalize(item) for item in value] if isinstance(value, list) else value
+        return [self.rename(item) for item in value] if isinstance(value, list) else value
 
     def describe_time(self, zxid: int, time_ms: int) -> int | str:
         is_recent = self.started_ms - 1000 < time_ms < time.time() * 1000 + 1000
@@ -187,7 +187,9 @@ class Scenario:
         if (ours.xid, ours.error) != (theirs.xid, theirs.error):
             yield f"{request.name} with errors {ours.error} and {theirs.error}: Synod {ours!r:.400}, ZooKeeper {theirs!r:.400}"
         else:
-            yield from self.diff(self.ours.normalize(ours.fields), self.theirs.normalize(theirs.fields), request.name)
+            yield from self.diff(
+                self.ours.rename(normalize(request, ours)), self.theirs.rename(normalize(request, theirs)), request.name
+            )
 
     def diff_events(
         self, client: int, requests: list[Request], ours: list[Event], theirs: list[Event]
@@ -261,7 +263,11 @@ class Comparison:
                         continue
                     side.run(Connect(0))
                     outcome = side.run(difference.step)
-                    actual = [*(reply.error for reply in outcome.replies), *(CLOSED for _ in outcome.closed)]
+                    actual = [
+                        *outcome.handshake[1:2],
+                        *(reply.error for reply in outcome.replies),
+                        *(CLOSED for _ in outcome.closed),
+                    ]
                     if actual != expected:
                         self.failures[f"{difference.name} {side.name}"] = (
                             f"{difference.name}: {side.name} {actual}, listed as {expected}"

@@ -274,7 +274,12 @@ class Generator:
                 Connect(client),
                 *authenticate(client),
             ]
-        return [Send(client, [self.request() for _ in range(self.rng.randint(2, 20) if self.chance(0.08) else 1)])]
+        return [Send(client, self.burst() if self.chance(0.08) else [self.request()])]
+
+    def burst(self) -> list[Request]:
+        """Puts no request behind a setACL, because ZooKeeper may check it against the old ACL."""
+        *first, last = (self.request() for _ in range(self.rng.randint(2, 20)))
+        return [*(request for request in first if request.op != Op.SET_ACL), last]
 
     def resume(self, client: int) -> list[Step]:
         self.offline.discard(client)
