@@ -13,6 +13,7 @@ mod bench_mesh;
 mod bench_nodes;
 mod bench_pbft;
 mod bench_results;
+mod bench_zookeeper;
 mod build;
 mod build_time;
 mod cargo;
@@ -95,6 +96,8 @@ enum Command {
     BenchMesh(bench_mesh::BenchMeshOptions),
     /// Compares four PBFT members with three Raft members.
     BenchPbft(bench_pbft::BenchPbftOptions),
+    /// Compares three Synod members with three ZooKeeper servers on this machine.
+    BenchZookeeper(bench_zookeeper::BenchZookeeperOptions),
     /// Builds Synod from scratch, and prints the CPU-seconds spent on each crate.
     BuildTime(build_time::BuildTimeOptions),
     /// Runs members on ext4 and XFS with disk failures and power loss. Requires root, loop devices
@@ -210,6 +213,9 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::BenchMesh(options) => bench_mesh::run(&root, options).map(|()| ExitCode::SUCCESS),
+        Command::BenchZookeeper(options) => {
+            bench_zookeeper::run(&root, options).map(|()| ExitCode::SUCCESS)
+        }
         Command::BenchPbft(options) => {
             bench_pbft::run(&root, options)?;
             Ok(ExitCode::SUCCESS)
