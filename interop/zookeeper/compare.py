@@ -259,8 +259,6 @@ class Comparison:
             with closing(Scenario(*self.addresses)) as scenario:
                 ours = difference.zookeeper if against_zookeeper() else difference.synod
                 for side, expected in ((scenario.ours, ours), (scenario.theirs, difference.zookeeper)):
-                    if expected is None:
-                        continue
                     side.run(Connect(0))
                     outcome = side.run(difference.step)
                     actual = [

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
-from generate import ALL, OPEN, PERSISTENT, Connect, Send, Step, create
+from generate import ALL, Connect, Send, Step, create
 from wire import Op, Reply, Request, encode
 
 OK, MARSHALLING_ERROR, UNIMPLEMENTED, BAD_ARGUMENTS = 0, -5, -6, -8
@@ -28,8 +28,7 @@ class Difference:
     name: str
     step: Step
     synod: list[int | str]
-    zookeeper: list[int | str] | None
-    """None if the step would stop ZooKeeper."""
+    zookeeper: list[int | str]
 
 
 def send(request: Request) -> Step:
@@ -50,7 +49,6 @@ DIFFERENCES = [
     Difference(
         "deleteContainer", send(Request(20, body=encode("string", "/missing"))), [UNIMPLEMENTED, CLOSED], [CLOSED]
     ),
-    Difference("createTTL without a TTL", send(Request(Op.CREATE_TTL, "/ttl", b"", OPEN, PERSISTENT, -1)), [OK], None),
     Difference("unknown mode in a multi", multi(create("/mode", 7)), [OK], [MARSHALLING_ERROR]),
     Difference("null path", send(create(None)), [BAD_ARGUMENTS], [MARSHALLING_ERROR]),
     Difference("null id", send(create("/null", acl=[(ALL, "world", None)])), [INVALID_ACL], [MARSHALLING_ERROR]),

@@ -156,7 +156,6 @@ class Generator:
             return Request(op, f"{self.root}/empty", self.data(), self.acl(), CONTAINER)
         if op == Op.CREATE_TTL:
             flags = self.pick([TTL, TTL, TTL_SEQUENTIAL], [TTL] if in_multi else [PERSISTENT, EPHEMERAL, CONTAINER, 7])
-            # A negative TTL with another mode would stop ZooKeeper.
             ttl_ms = self.pick([DAY_MS, TTL_MS_MAX], [0, -1 if flags == TTL else 0, TTL_MS_MAX + 1])
             return Request(op, self.path(), self.data(), self.acl(), flags, ttl_ms)
         modes = [PERSISTENT] * 5 + [EPHEMERAL, EPHEMERAL, SEQUENTIAL, EPHEMERAL_SEQUENTIAL]

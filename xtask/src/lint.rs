@@ -23,7 +23,8 @@ const TYPED_PYTHON: [&str; 8] = [
     "testdata/released/0.2.0",
 ];
 
-const GO_MODULES: [&str; 2] = ["interop/consul/bench", "interop/consul/client"];
+const GO_MODULES: [&str; 3] =
+    ["interop/consul/bench", "interop/consul/client", "interop/zookeeper/bench"];
 
 /// Runs every linter, even after one has failed.
 pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {

@@ -170,7 +170,7 @@ enum CliCommand {
     Evidence(LazyArgs<evidence::EvidenceArgs>),
     /// Back up the store, and restore a cluster from a backup
     Snapshot(LazyArgs<snapshot::SnapshotArgs>),
-    /// Copy the keys of a running etcd or Consul to a Synod cluster
+    /// Copy the data of a running etcd, Consul or ZooKeeper to a Synod cluster
     Migrate(LazyArgs<migrate::MigrateArgs>),
     /// Check the health of a cluster or a data directory
     Doctor(LazyArgs<doctor::DoctorArgs>),
