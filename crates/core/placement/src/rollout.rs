@@ -23,6 +23,9 @@ pub struct Rollout {
     pub superseded: Vec<VersionId>,
     /// Whether the new version has overwritten the stable version's program files.
     pub overwrote_files: bool,
+    /// Set if the rollout has replaced the stable version's files or one of its secrets. Stable
+    /// instances with this serial or a higher one have the replacement.
+    pub first_affected_serial: Option<u64>,
     /// The reason that the rollout failed or was undone.
     pub failure: Option<String>,
     /// The reason that a halted rollout was not reverted, with a remedy.
@@ -86,6 +89,7 @@ impl Rollout {
             releases: Vec::new(),
             superseded: Vec::new(),
             overwrote_files: false,
+            first_affected_serial: None,
             failure: None,
             halt_reason: None,
             reading: None,
@@ -126,6 +130,28 @@ impl Rollout {
         self.failure = Some(reason);
     }
 
+    /// Ends the rollout for a change that skips the canary, and whose outcome is not the rollout's.
+    pub fn abandon(&mut self) {
+        (self.phase, self.weight) = (RolloutPhase::Reverted, BasisPoints::ZERO);
+        (self.failure, self.halt_reason) = (None, None);
+    }
+
+    /// Returns whether the record remains only to keep requests from its `superseded` versions.
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.phase == RolloutPhase::Reverted && self.failure.is_none()
+    }
+
+    /// Returns the reason not to start stable instances while the rollout is open.
+    #[must_use]
+    pub fn stable_start_obstacle(&self) -> Option<&'static str> {
+        if self.overwrote_files {
+            return Some("new stable instances would run the files of the unfinished rollout");
+        }
+        let reason = "new stable instances would get the secret of the unfinished rollout";
+        self.first_affected_serial.map(|_| reason)
+    }
+
     /// Describes the state in one line, which changes only with the phase or the step.
     #[must_use]
     pub fn describe(&self) -> String {
@@ -133,6 +159,9 @@ impl Rollout {
         let share = format!("{step}: the new version gets {} of requests", self.weight);
         let failure = self.failure.as_deref().unwrap_or_default();
         match self.phase {
+            RolloutPhase::Starting if self.policy.is_blue_green() && self.step > 0 => {
+                format!("{step}: switching to the new instances")
+            }
             RolloutPhase::Starting => format!("{step}: waiting for the new instances"),
             RolloutPhase::Observing => share,
             RolloutPhase::Paused => format!("{share} until `synod rollout promote`"),
@@ -212,6 +241,9 @@ pub struct RolloutProgress {
 }
 
 impl RolloutProgress {
+    /// The start of `waiting` while only `hold` remains.
+    pub const HOLDING: &str = "the step holds for another";
+
     /// Returns whether this is about the running step of `rollout`.
     #[must_use]
     pub fn belongs_to(&self, rollout: &Rollout) -> bool {

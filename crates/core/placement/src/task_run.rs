@@ -29,6 +29,28 @@ impl TaskRuns {
         }
     }
 
+    /// Drops what the old store may have run since the backup: the next occurrence, and the runs
+    /// that had not started. It uses no clock, because all members must restore the same state.
+    pub fn mark_restored(&mut self) {
+        self.next_ms = None;
+        for run in self.list.iter_mut().filter(|run| run.should_run() && run.started_ms.is_none()) {
+            run.end = Some(RunEnd {
+                at_ms: run.created_ms,
+                outcome: RunOutcome::Unknown,
+                exit_code: None,
+                reason: Some("it was restored from a backup, and may have run since".to_owned()),
+            });
+        }
+    }
+
+    /// Returns whether the newest run with a result has failed.
+    #[must_use]
+    pub fn has_last_failed(&self) -> bool {
+        let mut outcomes = self.list.iter().flat_map(|run| &run.end).map(|end| end.outcome);
+        outcomes.rfind(|it| matches!(it, RunOutcome::Failed | RunOutcome::Succeeded))
+            == Some(RunOutcome::Failed)
+    }
+
     /// Adds a run with the next number.
     pub fn push(&mut self, created_ms: u64) -> &mut TaskRun {
         let number = self.list.last().map_or(1, |last| last.number + 1);

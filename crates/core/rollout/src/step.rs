@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use synod_placement::{
-    GateReading, Job, JobState, NEVER_MS, ObservedInstance, Rollout, RolloutPhase, RolloutProgress,
-    RolloutTrack, summary,
+    Desired, GateReading, Job, JobState, NEVER_MS, ObservedInstance, Rollout, RolloutPhase,
+    RolloutProgress, RolloutTrack, summary,
 };
 use synod_spec::BasisPoints;
 use synod_text::format_duration;
@@ -104,14 +104,14 @@ impl RunningStep<'_> {
         if *phase == RolloutPhase::Paused {
             return StepDecision::Continue(self.progress);
         }
-        if let Some(reason) = self.unready_reason() {
+        if let Some(reason) = self.unready_reason().filter(|_| !self.is_only_growing()) {
             return self.wait(reason);
         }
         let remaining = policy.hold.saturating_sub(Duration::from_millis(self.progress.held_ms));
         self.progress.held_ms += self.view.interval_ms;
         let hold_blocker = (has_traffic && !remaining.is_zero()).then(|| {
             let seconds = Duration::from_secs(remaining.as_secs().max(1));
-            format!("the step holds for another {}", format_duration(seconds))
+            format!("{} {}", RolloutProgress::HOLDING, format_duration(seconds))
         });
         match gate_blocker.or(hold_blocker) {
             Some(reason) => self.wait(reason),
@@ -121,11 +121,31 @@ impl RunningStep<'_> {
     }
 
     /// A stable version that is down cannot complete its sample, and the new one may be its fix.
+    /// A stable instance that has started with the new files or secret shares the new version's faults.
     fn has_baseline(&self, requests_min: u32) -> bool {
         let StepView { job, instances, sample, .. } = self.view;
         let is_up = instances.iter().any(|it| it.is_ready() && !it.is_current(job));
+        let is_affected = |it: &ObservedInstance<'_>| {
+            job.track(it.instance) == Some(RolloutTrack::Stable)
+                && self
+                    .rollout
+                    .first_affected_serial
+                    .is_some_and(|first| it.instance.serial() >= first)
+        };
         self.rollout.weight < BasisPoints::ALL
+            && !instances.iter().any(is_affected)
             && (is_up || sample.stable.requests() >= u64::from(requests_min))
+    }
+
+    /// Returns whether the new version serves, and lacks only instances that are still starting for
+    /// the first time, as after a scale-up.
+    fn is_only_growing(&self) -> bool {
+        let is_starting = |it: &ObservedInstance<'_>| {
+            !it.has_served() && !it.is_exited() && it.instance.previous_exit.is_none()
+        };
+        let wanted = || self.canaries.iter().filter(|it| it.instance.desired != Desired::Stop);
+        wanted().any(ObservedInstance::is_ready)
+            && wanted().all(|it| it.is_ready() || is_starting(it))
     }
 
     fn await_instances(mut self) -> StepDecision {

@@ -90,7 +90,9 @@ impl AutomationLeader<'_> {
         self.delete_old_progress(mirror).await?;
         for (stored, decision) in load.sample(self.automation, mirror).await {
             self.edit_job(stored, |job| {
-                job.spec.instances = decision.as_ref().map_or(job.spec.instances, |it| it.to);
+                if let Some(change) = decision.as_ref().filter(|it| it.from != it.to) {
+                    job.scale_to(change.to);
+                }
                 job.scaling = decision;
             })
             .await?;

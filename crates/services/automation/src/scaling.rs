@@ -26,8 +26,8 @@ impl LoadTracker {
         Self { started: Instant::now(), previous: None, autoscalers: BTreeMap::new() }
     }
 
-    /// Takes a sample if one is due, and returns the new decisions. `None` withdraws the report of
-    /// a missing measurement.
+    /// Takes a sample if one is due, and returns the new decisions. `None` withdraws the reason
+    /// for keeping a count.
     pub(crate) async fn sample<'m>(
         &mut self,
         automation: &AutomationLoop,
@@ -62,7 +62,13 @@ impl LoadTracker {
             }
             let name = format!("{app}/{}", spec.name);
             let mut autoscaler = autoscalers.remove(&name).unwrap_or_default();
-            if let Some((to, reason)) = autoscaler.decide(spec, &load, now_ms)
+            let mut decision = autoscaler.decide(spec, &load, now_ms);
+            // The count does not fall either, because it could not rise again.
+            let obstacle = stored.value.stable_start_obstacle();
+            if let Some(obstacle) = obstacle {
+                decision = decision.map(|_| (spec.instances, obstacle.to_owned()));
+            }
+            if let Some((to, reason)) = decision
                 && (to != spec.instances
                     || scaling.as_ref().is_none_or(|last| last.reason != reason))
             {
@@ -71,7 +77,8 @@ impl LoadTracker {
                     stored,
                     Some(ScalingDecision { from: spec.instances, to, reason, at_ms }),
                 ));
-            } else if autoscaler.is_measuring()
+            } else if obstacle.is_none()
+                && autoscaler.is_measuring()
                 && scaling.as_ref().is_some_and(|it| it.from == it.to)
             {
                 decisions.push((stored, None));

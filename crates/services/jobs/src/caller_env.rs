@@ -91,8 +91,8 @@ pub(crate) fn choose_environment(
     reasons
 }
 
-/// Gives the caller's environment to a job whose failed instances are retried, because it may have
-/// a variable that they lacked.
+/// Gives the caller's environment to a job whose instances or last run have failed, because it may
+/// have a variable that they lacked.
 pub(crate) fn refresh_environment(
     job: Option<Job>,
     old: &Job,

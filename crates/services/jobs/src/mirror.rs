@@ -269,7 +269,7 @@ impl MirroredApp {
             .instances_of(name)
             .into_iter()
             .partition(|observed| observed.instance.run.is_some() && observed.is_exited());
-        let rollout = job.rollout.clone().map(|state| {
+        let rollout = job.rollout.clone().filter(|it| !it.is_abandoned()).map(|state| {
             let canaries = observed.iter().map(|observed| observed.instance);
             let canaries = canaries.filter(|it| job.track(it) == Some(RolloutTrack::Canary));
             RolloutStatus {

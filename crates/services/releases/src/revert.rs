@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use synod_jobs::{AppRecord, ApplyParams};
 use synod_placement::{Job, Rollout};
-use synod_spec::{Kind, Service, TemplateSegment};
+use synod_spec::{App, Kind, Service, TemplateSegment};
 
 use crate::rollback::{changed_programs, uses_caller_environment};
 use crate::{ReleaseCause, ReleaseManifest, ReleaseSummary};
@@ -48,6 +48,23 @@ pub fn target(
         }
         None => Ok(stable),
     }
+}
+
+/// Gives `stable` the current path of its manifest. Fails if the directory has changed, because the
+/// services of `stable` refer to the old one.
+pub fn follow_rename(stable: &mut App, current: &App) -> Result<(), String> {
+    if stable.is_relocated() || current.is_relocated() {
+        return Ok(());
+    }
+    if stable.path.parent() != current.path.parent() {
+        return Err(format!(
+            "the stable release was applied from another directory, as {}; run `synod up` with the \
+             earlier version or a fix",
+            stable.path.display()
+        ));
+    }
+    stable.path.clone_from(&current.path);
+    Ok(())
 }
 
 /// Returns the apply that restores `stable`, and the changed services that it leaves as they are.

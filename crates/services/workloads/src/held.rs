@@ -30,7 +30,7 @@ impl PartView<'_> {
         let applied: Value = serde_json::from_str(old.applied.as_ref()?).ok()?;
         let mut body = applied.clone();
         if kind != ObjectKind::DaemonSet && job.spec.scaling_obstacle().is_none() {
-            body["spec"]["replicas"] = job.spec.instances.into();
+            body["spec"]["replicas"] = job.stable_count().into();
         }
         call_through_gateways(
             body.pointer_mut("/spec/template")?,

@@ -33,14 +33,41 @@ impl Job {
     /// Returns `None` outside a rollout.
     #[must_use]
     pub fn track(&self, instance: &Instance) -> Option<RolloutTrack> {
-        let rollout = self.open_rollout()?;
+        self.open_rollout()?;
         Some(if self.version_id().matches(instance) {
             RolloutTrack::Canary
-        } else if rollout.superseded.iter().any(|version| version.matches(instance)) {
+        } else if self.is_superseded(instance) {
             RolloutTrack::Superseded
         } else {
             RolloutTrack::Stable
         })
+    }
+
+    /// Returns whether `instance` has a version that a rollout tried and gave up.
+    #[must_use]
+    pub fn is_superseded(&self, instance: &Instance) -> bool {
+        self.rollout.iter().flat_map(|it| &it.superseded).any(|version| version.matches(instance))
+    }
+
+    /// Returns the reason that the stable version of the open rollout must not grow.
+    #[must_use]
+    pub fn stable_start_obstacle(&self) -> Option<&'static str> {
+        self.open_rollout()?.stable_start_obstacle()
+    }
+
+    /// Returns the number of stable instances, which outside a rollout are all instances.
+    #[must_use]
+    pub fn stable_count(&self) -> u32 {
+        let limited = self.stable.as_ref().filter(|_| self.stable_start_obstacle().is_some());
+        self.spec.instances.min(limited.map_or(u32::MAX, |stable| stable.spec.instances))
+    }
+
+    /// Sets the count of both versions, so that it survives a revert.
+    pub fn scale_to(&mut self, count: u32) {
+        self.spec.instances = count;
+        if let Some(stable) = &mut self.stable {
+            stable.spec.instances = count;
+        }
     }
 
     /// Returns a copy without rollout, scaling and runs.
@@ -60,7 +87,7 @@ impl Job {
     pub fn stable_job(&self) -> Option<Self> {
         let mut stable = self.stable.as_deref()?.clone();
         stable.state = self.state;
-        stable.spec.instances = self.spec.instances;
+        stable.spec.instances = self.stable_count();
         // The new release may have removed a service that only the stable version needs.
         stable.spec.needs.retain(|need| self.spec.needs.contains(need));
         Some(stable)

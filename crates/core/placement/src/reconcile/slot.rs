@@ -108,7 +108,10 @@ impl<'a> SlotInstances<'a> {
                 self.add_surplus(view, loser);
             }
             RunState::Live if has_work(view, observed) => {
-                let better = |old: &ObservedInstance<'_>| observed.is_ready() || !old.is_ready();
+                let rank = |it: &ObservedInstance<'_>| {
+                    (it.is_ready(), !view.job.is_superseded(it.instance))
+                };
+                let better = |old: &ObservedInstance<'_>| rank(&observed) >= rank(old);
                 let wins = self.old.as_ref().is_none_or(better);
                 let loser = if wins { self.old.replace(observed) } else { Some(observed) };
                 self.add_surplus(view, loser);

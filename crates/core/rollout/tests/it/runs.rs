@@ -37,6 +37,17 @@ fn clock_jumps_neither_repeat_runs_nor_stop_the_schedule() {
 }
 
 #[test]
+fn restored_task_repeats_no_run() {
+    let mut job = hourly("all", &[0, 1, 2]);
+    job.runs.list[0].started_ms = Some(HOUR_MS);
+    job.runs.mark_restored();
+    for hour in [10, 11] {
+        job.runs = follow_schedule(&job, hour * HOUR_MS);
+    }
+    assert_eq!(history(&job), [(1, None), (2, Some(RunOutcome::Unknown)), (11, None)]);
+}
+
+#[test]
 fn outcome_follows_the_instance() {
     let (mut job, (mut instance, mut status)) = (hourly("all", &[0, 1]), ready_instance());
     instance.run = Some(1);

@@ -20,6 +20,11 @@ async fn faulty_world(services: &str) -> World {
     world
 }
 
+async fn change_secret(world: &World) {
+    let change = SecretChange::Set(SecretValue::new("wrong"));
+    world.deployer.change_secret("shop", "key", &change, &Default::default()).await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn good_version_is_promoted_and_a_crashed_stable_instance_stays_stable() {
     let mut world = World::start(&api("v1")).await;
@@ -183,4 +188,107 @@ async fn fix_is_promoted_while_the_stable_version_is_down() {
     world.unready = Some("v1");
     world.apply(&api("v2")).await;
     world.run_until("api", Promoted).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn update_without_canary_keeps_the_stable_instances_until_it_is_ready() {
+    let mut skipping = request(&api("v3"));
+    skipping.params.skip_canary = true;
+    let without_policy = request(api("v3").split("update").next().unwrap());
+    for update in [skipping, without_policy] {
+        let mut world = World::start(&api("v1")).await;
+        world.apply(&api("v2")).await;
+        world.run_until("api", Observing).await;
+        world.slow = Some("v3");
+        world.deployer.apply(&world.jobs, &update).await.unwrap();
+        world.steps(3).await;
+        assert_eq!(world.running(), "v1 v1 v1");
+        assert!(world.service("api").await.rollout.is_none());
+        world.slow = None;
+        world.steps(15).await;
+        assert_eq!(world.running(), "v3 v3 v3");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stable_version_does_not_grow_with_the_new_secret() {
+    let autoscaled = |min: u32| {
+        api("v1").replace("= 3", &format!("= {{ min = {min}, max = 9, requests = '1/s' }}"))
+    };
+    let mut world = faulty_world(&autoscaled(3)).await;
+    change_secret(&world).await;
+    world.run_until("api", Halted).await;
+    let error = world.jobs.scale("shop", "api", 4, 0).await.unwrap_err().to_string();
+    assert!(error.contains("would get the secret"), "{error}");
+    assert!(world.jobs.restart("shop", None).await.is_err());
+    for seconds in [30, 31] {
+        world.load_for("api", seconds).await;
+        let held = world.service("api").await.scaling.unwrap();
+        assert!(held.to == 3 && held.reason.contains("would get the secret"), "{held:?}");
+    }
+    let plan = world.apply(&autoscaled(5)).await.to_string();
+    assert!(plan.contains("grows to 5 instances only after its promotion"), "{plan}");
+    world.run_until("api", Halted).await;
+    assert_eq!(world.running(), "v1 v1 v1");
+    world.jobs.promote_rollout("shop", "api", true).await.unwrap();
+    world.steps(15).await;
+    assert_eq!(world.running(), "v1 v1 v1 v1 v1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stable_instance_with_the_new_files_is_no_baseline() {
+    let manifest = |program| api(program) + "build = 'make'";
+    let (mut world, mut rebuilt) = (faulty_world(&manifest("v1")).await, request(&manifest("v2")));
+    rebuilt.params.builds.insert("api".into(), "new".into());
+    world.deployer.apply(&world.jobs, &rebuilt).await.unwrap();
+    assert!(world.jobs.scale("shop", "api", 4, 0).await.is_err());
+    (world.crash, world.is_stable_faulty) = (Some("v1"), true);
+    assert!(world.run_until("api", Halted).await.failure.unwrap().ends_with("allows 1%"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_passes_while_added_instances_start() {
+    let mut world = World::start(&api("v1")).await;
+    world.apply(&api("v2")).await;
+    while world.run_until("api", Observing).await.step == 0 {
+        world.steps(1).await;
+    }
+    world.slow = Some("v2");
+    world.jobs.scale("shop", "api", 8, 0).await.unwrap();
+    world.run_until("api", Promoted).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn revert_restores_the_scaled_count() {
+    for (scaled_during, expected) in [(None, 4), (Some(6), 6)] {
+        let mut world = faulty_world(&api("v1")).await;
+        world.jobs.scale("shop", "api", 4, 0).await.unwrap();
+        world.apply(&api("v2").replace("= 3", "= 5")).await;
+        if let Some(count) = scaled_during {
+            world.jobs.scale("shop", "api", count, 0).await.unwrap();
+        }
+        world.run_until("api", Reverted).await;
+        assert_eq!(world.service("api").await.summary.desired, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn revert_follows_a_renamed_manifest_but_not_a_moved_one() {
+    for (path, phase) in [("/prod.toml", Reverted), ("/moved/app.toml", Halted)] {
+        let (mut world, mut renamed) = (faulty_world(&api("v1")).await, request(&api("v2")));
+        (renamed.params.app.path, renamed.params.force) = (path.into(), true);
+        world.deployer.apply(&world.jobs, &renamed).await.unwrap();
+        let reason = world.run_until("api", phase).await.halt_reason;
+        assert!(reason.is_none_or(|reason| reason.contains("another directory")));
+        assert_eq!(world.jobs.status("shop").await.unwrap().path.to_str(), Some(path));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stable_version_ends_the_rollout_after_a_restart() {
+    let mut world = World::start(&api("v1")).await;
+    world.apply(&api("v2")).await;
+    world.jobs.restart("shop", None).await.unwrap();
+    assert!(world.apply(&api("v1")).await.rollouts.is_empty());
+    world.run_until("api", Reverted).await;
 }

@@ -35,6 +35,10 @@ pub(crate) struct World {
     pub(crate) crash: Option<&'static str>,
     /// The command whose instances fail their readiness probe. Canaries then get all requests.
     pub(crate) unready: Option<&'static str>,
+    /// The command whose new instances do not start.
+    pub(crate) slow: Option<&'static str>,
+    /// Whether the stable version of the `faulty` services fails as often as the new one.
+    pub(crate) is_stable_faulty: bool,
     /// The commands of the running instances, by id.
     running: BTreeMap<String, String>,
     store: Arc<dyn Store>,
@@ -45,7 +49,7 @@ pub(crate) struct World {
 }
 
 #[derive(Default)]
-struct Counters(Mutex<RolloutReading>);
+struct Counters(Mutex<RolloutReading>, Mutex<LoadReading>);
 
 impl Measurements for Counters {
     fn rollouts(&self) -> BoxFuture<'_, RolloutReading> {
@@ -53,7 +57,7 @@ impl Measurements for Counters {
     }
 
     fn load(&self) -> BoxFuture<'_, LoadReading> {
-        Box::pin(async { LoadReading::default() })
+        Box::pin(async { self.1.lock().unwrap().clone() })
     }
 
     fn lag<'a>(&'a self, _: &'a App, _: &'a str) -> BoxFuture<'a, Option<u64>> {
@@ -99,6 +103,8 @@ impl World {
             faulty: Vec::new(),
             crash: None,
             unready: None,
+            slow: None,
+            is_stable_faulty: false,
             running: BTreeMap::new(),
             store,
             counters: Arc::default(),
@@ -163,6 +169,20 @@ impl World {
         }
     }
 
+    /// Lets one leader measure 100 requests per second to `service`.
+    pub(crate) async fn load_for(&self, service: &str, seconds: u32) {
+        let (counters, name) = (self.counters.clone(), format!("shop/{service}"));
+        let load = async move {
+            for _ in 0..seconds {
+                *counters.1.lock().unwrap().requests.entry(name.clone()).or_default() += 100;
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let (deployer, measurements) = (self.deployer.clone(), self.counters.clone());
+        let leader = AutomationLoop { deployer, measurements, options: self.options.clone() };
+        leader.run(Box::pin(load)).await.unwrap();
+    }
+
     async fn send_requests(&mut self) {
         for ServiceStatus { name, rollout, .. } in self.jobs.status("shop").await.unwrap().services
         {
@@ -181,8 +201,9 @@ impl World {
             let sample = reading.samples.entry(id).or_default();
             for _ in 0..self.rng.below(2_000) {
                 let is_canary = self.unready.is_some() || self.rng.chance(weight.0 * 100);
-                let errors =
-                    if is_canary && self.faulty.contains(&&*name) { 100_000 } else { 1_000 };
+                let is_faulty =
+                    (is_canary || self.is_stable_faulty) && self.faulty.contains(&&*name);
+                let errors = if is_faulty { 100_000 } else { 1_000 };
                 let version = if is_canary { &mut sample.canary } else { &mut sample.stable };
                 version.record(Duration::from_millis(5), self.rng.chance(errors));
             }
@@ -196,6 +217,9 @@ impl World {
             Some(0)
         } else if status.is_none() && assignment.is_current() {
             let command = job.spec.run_words().join(",");
+            if self.slow == Some(&command) {
+                return None;
+            }
             self.starts.push(command.clone());
             self.running.insert(instance.id.clone(), command.clone());
             (command == "broken").then_some(3)

@@ -56,7 +56,10 @@ impl Deployer {
             Ok(number) => number,
             Err(reason) => return Ok(RevertOutcome::Impossible(reason)),
         };
-        let stable = self.releases.get(app, Some(to)).await?.manifest;
+        let mut stable = self.releases.get(app, Some(to)).await?.manifest;
+        if let Err(reason) = revert::follow_rename(&mut stable.app, &record.app) {
+            return Ok(RevertOutcome::Impossible(reason));
+        }
         let (params, kept) = match revert::restoring_apply(&stable, &record, &jobs) {
             Ok(apply) => apply,
             Err(reason) => {
@@ -81,7 +84,7 @@ impl Deployer {
         let (prepared, bindings) = pending.prepare_apply(&self.jobs, &request).await?;
         let restored = prepared.jobs.iter().find(|new| new.spec.name == *service);
         let ended = restored.and_then(|new| new.rollout.as_ref());
-        if ended.is_none_or(|ended| ended.phase != RolloutPhase::Reverted) {
+        if ended.is_none_or(|ended| ended.phase != RolloutPhase::Reverted || ended.is_abandoned()) {
             let reason = "a secret or another app's configuration has changed, which no release \
                           restores; set a working value";
             return Ok(RevertOutcome::Impossible(reason.to_owned()));

@@ -53,6 +53,7 @@ fields!(Rollout {
     releases: Vec<u64>,
     superseded: Vec<VersionId>,
     overwrote_files: bool,
+    first_affected_serial: Option<u64>,
     failure: Option<String>,
     halt_reason: Option<String>,
     reading: Option<GateReading>,

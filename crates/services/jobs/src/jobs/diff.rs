@@ -146,6 +146,10 @@ impl AppDiff {
                     job.get_or_insert_with(|| (*old.value).clone()).restart_nonce += 1;
                 }
             }
+            if let Some(old) = old.filter(|old| keeps_instances && old.value.runs.has_last_failed())
+            {
+                job = refresh_environment(job, &old.value, caller).filter(|new| *new != *old.value);
+            }
             if let Some(old) = old.map(|old| &*old.value) {
                 let record = snapshot.state.record.as_ref().map(|record| &*record.value);
                 let changes_files = changed_file(apply, record, name).is_some()

@@ -1,6 +1,6 @@
 //! Decides whether a changed job starts, continues, supersedes or ends a rollout.
 
-use synod_placement::{Bindings, Job, JobState, Rollout, RolloutPhase};
+use synod_placement::{Bindings, Job, JobState, Rollout, RolloutPhase, VersionId};
 use synod_spec::{BasisPoints, RolloutPolicy};
 
 use super::AppSnapshot;
@@ -33,6 +33,16 @@ pub(super) enum ChangeKind {
 impl JobChange<'_> {
     /// Sets the rollout and the stable version of `job`. Returns a note for the plan.
     pub(super) fn update_rollout(&self, job: &mut Job) -> Option<String> {
+        let note = self.change_rollout(job);
+        if job.stable_start_obstacle().is_some()
+            && let Some(stable) = &mut job.stable
+        {
+            stable.spec.instances = self.old.stable_count();
+        }
+        note
+    }
+
+    fn change_rollout(&self, job: &mut Job) -> Option<String> {
         let is_new = job.version_id() != self.old.version_id();
         if let Some(stable) = &mut job.stable {
             follow_bindings(&mut stable.bindings, &self.old.bindings, &job.bindings, is_new);
@@ -40,6 +50,9 @@ impl JobChange<'_> {
         let Some(open) = self.old.open_rollout() else {
             return is_new.then(|| self.replace_version(job))?;
         };
+        if open.stable_release.map(ChangeKind::Restore) == Some(self.kind) {
+            restore_count(job);
+        }
         if self.returns_to_stable(job, open) {
             self.revert(job);
             return None;
@@ -82,7 +95,12 @@ impl JobChange<'_> {
 
     /// Starts a rollout if the job has a policy and one is possible, and else a plain update.
     fn replace_version(&self, job: &mut Job) -> Option<String> {
-        job.rollout = None;
+        job.rollout = self.old.open_rollout().cloned();
+        let superseded = self.superseded_versions(job);
+        if let Some(abandoned) = &mut job.rollout {
+            abandoned.abandon();
+            abandoned.superseded.clone_from(&superseded);
+        }
         let earlier_stable = job.stable.take();
         let policy = job.spec.rollout.clone().filter(|_| self.old.state != JobState::Remove)?;
         let name = &self.old.spec.name;
@@ -94,8 +112,10 @@ impl JobChange<'_> {
             follow_bindings(&mut stable.bindings, &self.old.bindings, &job.bindings, true);
             Some(Box::new(stable))
         });
-        let mut rollout = self.new_rollout(policy);
-        rollout.superseded.retain(|version| *version != job.version_id());
+        let mut rollout = Rollout { superseded, ..self.new_rollout(policy) };
+        if self.overwrites_files() || self.replaces_secret(job) {
+            rollout.first_affected_serial.get_or_insert_with(|| self.first_unstarted_serial());
+        }
         let rollout = job.rollout.insert(rollout);
         rollout.overwrote_files.then(|| {
             format!(
@@ -134,21 +154,52 @@ impl JobChange<'_> {
             rollout.stable_release = open.stable_release;
             rollout.releases.clone_from(&open.releases);
             rollout.overwrote_files = open.overwrote_files;
-            let instances = self.snapshot.state.instances_of(&self.old.spec.name);
-            let remaining = open.superseded.iter().filter(|version| {
-                instances.iter().any(|observed| version.matches(observed.instance))
-            });
-            rollout.superseded = remaining.cloned().chain([self.old.version_id()]).collect();
+            rollout.first_affected_serial = open.first_affected_serial;
         }
         rollout.releases.extend(self.release.newest.map(|newest| newest + 1));
         rollout.overwrote_files |= self.overwrites_files();
         rollout
     }
 
+    /// Returns the versions that must get no requests once `job` replaces the old one.
+    fn superseded_versions(&self, job: &Job) -> Vec<VersionId> {
+        let instances = self.snapshot.state.instances_of(&self.old.spec.name);
+        let earlier = self.old.rollout.iter().flat_map(|rollout| &rollout.superseded);
+        let remaining = earlier
+            .filter(|version| instances.iter().any(|observed| version.matches(observed.instance)));
+        let canary = self.old.open_rollout().map(|_| self.old.version_id());
+        remaining.cloned().chain(canary).filter(|version| *version != job.version_id()).collect()
+    }
+
+    /// Returns whether the stable instances that start from now on get another secret than the
+    /// running ones. Pods do not, because their workload keeps its values.
+    fn replaces_secret(&self, job: &Job) -> bool {
+        let before = self.old.stable.as_deref().unwrap_or(self.old);
+        let instances = self.snapshot.state.instances_of(&self.old.spec.name);
+        job.values_digest != self.old.values_digest
+            && job.stable.as_ref().is_some_and(|it| it.bindings.secrets != before.bindings.secrets)
+            && instances.iter().filter_map(|it| it.status).all(|status| status.pod.is_none())
+    }
+
+    /// Returns a lower bound for the serials of the instances that have yet to start.
+    fn first_unstarted_serial(&self) -> u64 {
+        let instances = self.snapshot.state.instances_of(&self.old.spec.name);
+        let unstarted = instances.iter().filter(|it| it.status.is_none());
+        let next = instances.iter().map(|it| it.instance.serial() + 1).max();
+        unstarted.map(|it| it.instance.serial()).min().or(next).unwrap_or(0)
+    }
+
     fn overwrites_files(&self) -> bool {
         let stable = self.old.stable.as_deref().unwrap_or(self.old);
         self.changes_files && stable.spec.digests().next().is_none()
     }
+}
+
+/// Gives `job` the count of its stable version, which may come from scaling instead of a manifest.
+fn restore_count(job: &mut Job) {
+    let Some(count) = job.stable.as_ref().map(|stable| stable.spec.instances) else { return };
+    job.spec.instances = job.spec.autoscale.map_or(count, |it| count.max(it.min).min(it.max));
+    job.scaling.take_if(|decision| decision.to != job.spec.instances);
 }
 
 /// Passes changed values on to the stable version, except the configurations under test. Secrets

@@ -13,6 +13,7 @@ use crate::format::ROLLOUT_FORMAT;
 const INSTANCES_MAX: u32 = 1000;
 /// A job holds the arguments of all runs in its history.
 const ARGS_BYTES_MAX: usize = 4096;
+const END_ROLLOUT: &str = "wait for its promotion, or end it with `synod up --no-canary`";
 
 impl Jobs {
     /// Sets the number of instances, and returns the previous one. The number stays until the
@@ -36,7 +37,12 @@ impl Jobs {
                 return Err(format!("its `instances` must be from {min} to {max}"));
             }
             ensure_running(job)?;
-            let from = std::mem::replace(&mut job.spec.instances, to);
+            if let Some(obstacle) = job.stable_start_obstacle().filter(|_| to > job.stable_count())
+            {
+                return Err(format!("{obstacle}; {END_ROLLOUT}"));
+            }
+            let from = job.spec.instances;
+            job.scale_to(to);
             if from != to {
                 let reason = "requested with `synod scale`".to_owned();
                 job.scaling = Some(ScalingDecision { from, to, reason, at_ms: now_ms });
@@ -160,15 +166,16 @@ impl Jobs {
 pub(super) fn restart_in_rollout(job: &mut Job) -> Result<(), AppChangeError> {
     let canary = job.version_id();
     let (Some(stable), Some(rollout)) = (&mut job.stable, &mut job.rollout) else { return Ok(()) };
-    if rollout.overwrote_files {
-        let reason = "its stable instances would run the files of the unfinished rollout; end \
-                      that with `synod up --no-canary`";
-        let service = job.spec.name.clone();
-        return Err(AppChangeError::Refused { action: "restart", service, reason: reason.into() });
+    if let Some(obstacle) = rollout.stable_start_obstacle() {
+        let (service, reason) = (job.spec.name.clone(), format!("{obstacle}; {END_ROLLOUT}"));
+        return Err(AppChangeError::Refused { action: "restart", service, reason });
     }
     rollout.superseded.push(canary);
-    // The versions may differ in nothing but the nonce.
-    (stable.restart_nonce, job.restart_nonce) = (job.restart_nonce + 1, job.restart_nonce + 2);
+    // The versions may differ in nothing but the nonce. Equal nonces must stay equal, so that an
+    // apply of the stable version is recognized.
+    let lead = u64::from(job.restart_nonce != stable.restart_nonce);
+    stable.restart_nonce = job.restart_nonce + 1;
+    job.restart_nonce = stable.restart_nonce + lead;
     stable.manual_restart_nonce = stable.restart_nonce;
     job.manual_restart_nonce = stable.restart_nonce;
     Ok(())
@@ -182,8 +189,10 @@ fn drops_first_argument(run: &[String]) -> bool {
 
 fn open_rollout(job: &Job) -> Result<Rollout, String> {
     job.open_rollout().cloned().ok_or_else(|| match &job.rollout {
-        Some(ended) => format!("no rollout is in progress; {}", ended.describe()),
-        None => "no rollout is in progress".to_owned(),
+        Some(ended) if !ended.is_abandoned() => {
+            format!("no rollout is in progress; {}", ended.describe())
+        }
+        _ => "no rollout is in progress".to_owned(),
     })
 }
 

@@ -37,9 +37,15 @@ impl fmt::Display for PlannedRollout {
         if let Some(gate) = policy.gate {
             let above = if policy.is_blue_green() { "" } else { " above stable" };
             f.write_str("\n    gate: ")?;
-            for (name, limit) in [("errors", gate.errors), ("p99", gate.p99)] {
-                limit.iter().try_for_each(|limit| write!(f, "{name} at most {limit}{above}, "))?;
+            if let Some(limit) = gate.errors {
+                let unit = match limit {
+                    _ if policy.is_blue_green() => "%",
+                    BasisPoints(100) => " percentage point",
+                    _ => " percentage points",
+                };
+                write!(f, "errors at most {}{above}, ", limit.to_string().replace('%', unit))?;
             }
+            gate.p99.iter().try_for_each(|limit| write!(f, "p99 at most {limit}{above}, "))?;
             write!(f, "over at least {} requests", gate.requests)?;
         } else {
             f.write_str("\n    no gate: errors and latency are not checked")?;

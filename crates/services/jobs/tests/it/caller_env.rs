@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use synod_jobs::{AppStatus, ApplyError, ApplyPlan, CallerEnvironment, Jobs, PlanChange};
-use synod_placement::{CallerEnvRef, Job};
-use synod_spec::Service;
+use synod_placement::{CallerEnvRef, Job, RunEnd, RunOutcome};
+use synod_spec::{Kind, Service};
 use synod_store::BoxFuture;
 
 use crate::agent::FakeAgent;
@@ -176,4 +176,20 @@ async fn failed_service_is_retried_with_new_environment() {
     let (_, job, saved) = apply(&cluster, &order, FakeCallerEnv::new("with", "laptop")).await;
     assert_eq!((environment_id(&job), job.restart_nonce, saved), ("with", 0, true));
     cluster.wait_until("shop", AppStatus::is_settled).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_gets_new_environment_after_failed_run() {
+    use synod_store::{Op, Put, SYNOD, Store, Txn};
+    let cluster = JobsCluster::new();
+    let order = Service { kind: Kind::Task, ..service("order") };
+    let (_, mut job, _) = apply(&cluster, &order, FakeCallerEnv::new("without", "laptop")).await;
+    for (outcome, expected) in [(RunOutcome::Succeeded, "without"), (RunOutcome::Failed, "with")] {
+        job.runs.push(0).end = Some(RunEnd { at_ms: 0, outcome, exit_code: None, reason: None });
+        let key = synod_jobs::keys::job("shop", "order");
+        let put = Put::new(SYNOD, &*key, synod_jobs::keys::encode(&key, &job).unwrap());
+        cluster.store.txn(Txn { then: vec![Op::Put(put)], ..Txn::default() }).await.unwrap();
+        let (_, job, _) = apply(&cluster, &order, FakeCallerEnv::new("with", "laptop")).await;
+        assert_eq!((environment_id(&job), job.restart_nonce), (expected, 0));
+    }
 }

@@ -52,9 +52,14 @@ pub(super) fn plan_rollout(
     }));
 }
 
-/// Returns a note if `synod scale` overrides the manifest's count.
+/// Returns a note if `synod scale` overrides the manifest's count, or a rollout delays it.
 pub(super) fn scaling_note(job: &Job, declared: &Service) -> Option<String> {
     let (name, count) = (&declared.name, job.spec.instances);
+    if let Some(obstacle) = job.stable_start_obstacle().filter(|_| job.stable_count() < count) {
+        return Some(format!(
+            "service {name} grows to {count} instances only after its promotion, because {obstacle}"
+        ));
+    }
     (declared.autoscale.is_none() && count != declared.instances).then(|| {
         format!(
             "service {name} keeps the instance count {count} from `synod scale`; the manifest has {}",
