@@ -22,7 +22,9 @@ use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPE
 use synod_operation::{Failure, FailureKind};
 use synod_peers::NodeSettings;
 use synod_secrets::BackupSecrets;
-use synod_server::restored::{mark_sagas_restored, revisions_to_skip, skip_revisions};
+use synod_server::restored::{
+    mark_runs_restored, mark_sagas_restored, revisions_to_skip, skip_revisions,
+};
 use synod_server::{authority_file, issue_certificate, save_name};
 use synod_term::{Exit, OutputFormat, Table};
 
@@ -328,6 +330,7 @@ fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec
     if skip > 0 {
         skip_revisions(backup, skip)?;
     }
+    warnings.extend(mark_runs_restored(backup)?);
     Ok(warnings)
 }
 

@@ -21,7 +21,7 @@ use synod_sys::lock::LockFile;
 
 use crate::config::MemberConfig;
 use crate::identity::{self, authority_file, non_member_security};
-use crate::restored::{mark_sagas_restored, revisions_to_skip, skip_revisions};
+use crate::restored::{mark_runs_restored, mark_sagas_restored, revisions_to_skip, skip_revisions};
 use report::{CertificateIssuer, ForceReport};
 
 /// Forces a new cluster if the flag is set and has not been applied before. Runs at every start, to
@@ -111,10 +111,12 @@ async fn prepare(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
 }
 
 fn restore(staged: &DataDir, mut backup: Backup, bootstrap: ClusterBootstrap) -> Result<()> {
-    for warning in mark_sagas_restored(&mut backup)? {
+    let mut warnings = mark_sagas_restored(&mut backup)?;
+    skip_revisions(&mut backup, revisions_to_skip(SystemTime::now()))?;
+    warnings.extend(mark_runs_restored(&mut backup)?);
+    for warning in warnings {
         tracing::warn!("{warning}");
     }
-    skip_revisions(&mut backup, revisions_to_skip(SystemTime::now()))?;
     Ok(synod_member::restore(&staged.store(), backup, bootstrap)?)
 }
 

@@ -3,8 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use synod_events::RESTORE_MARKER;
+use synod_jobs::format::StoredValue;
+use synod_jobs::keys;
 use synod_keyspace::{Error, KeyRange, Keyspaces, RangeRequest};
 use synod_member::{Backup, REVISIONS_SKIPPED};
+use synod_placement::{Desired, Instance, Job};
+use synod_store::SYNOD;
 
 /// 2025-01-01, before the first release.
 const SKIP_EPOCH: Duration = Duration::from_secs(1_735_689_600);
@@ -88,6 +92,51 @@ pub fn mark_sagas_restored(backup: &mut Backup) -> Result<Vec<String>, Error> {
         }
     }
     Ok(warnings)
+}
+
+/// Keeps restored tasks from repeating a run that the old cluster may have made after the backup.
+/// Returns a warning for each such task.
+pub fn mark_runs_restored(backup: &mut Backup) -> Result<Vec<String>, Error> {
+    let state = backup.state_mut();
+    let mut warnings = Vec::new();
+    for mut job in read_records::<Job>(state, keys::JOBS)? {
+        let before = job.runs.clone();
+        job.runs.mark_restored();
+        if job.runs == before {
+            continue;
+        }
+        let (app, task) = (&job.app, &job.spec.name);
+        write_record(state, keys::job(app, task), &job)?;
+        // An agent could start a placed instance before the control loop stops it.
+        for instance in read_records::<Instance>(state, &keys::instances(app))? {
+            let run = instance.run.filter(|_| instance.service == *task);
+            let has_ended = run.is_some_and(|run| job.runs.get(run) != before.get(run));
+            if has_ended && instance.desired == Desired::Run {
+                let key = keys::instance(app, &instance.id);
+                write_record(state, key, &Instance { desired: Desired::Stop, ..instance })?;
+            }
+        }
+        warnings.push(format!(
+            "task {app}/{task} skips any run that was due since the backup, because the old store \
+             may have started it. If one is missing, run `synod run {app}/{task}`"
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Skips unreadable records, as the control loop does.
+fn read_records<T: StoredValue>(state: &Keyspaces, prefix: &str) -> Result<Vec<T>, Error> {
+    let found = state.range(&RangeRequest::new(SYNOD, KeyRange::prefix(prefix.to_owned())))?;
+    Ok(found.kvs.iter().filter_map(|kv| keys::decode(kv).ok()).collect())
+}
+
+fn write_record(
+    state: &mut Keyspaces,
+    key: String,
+    record: &impl StoredValue,
+) -> Result<(), Error> {
+    let value = keys::encode(&key, record).expect("a decoded record is valid JSON");
+    state.put_initial(SYNOD, &key.into(), value)
 }
 
 #[cfg(test)]
