@@ -5,7 +5,7 @@ mod failure_logs;
 mod outage;
 mod rollouts;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -74,8 +74,8 @@ pub(crate) struct AppWatcher {
     checked_replacements: BTreeSet<String>,
     /// Instances that were deliberately stopped.
     stopping: BTreeSet<String>,
-    /// The log lines last printed for each service, to avoid repeating them for identical failures.
-    printed_tails: BTreeMap<String, Vec<String>>,
+    /// The services and the texts of the printed failures, to avoid repeating them.
+    printed_tails: BTreeSet<(String, String)>,
     terminal: Terminal,
     /// If set, the directory used to verify that ready instances are still running.
     data_dir: Option<DataDir>,
@@ -101,7 +101,7 @@ impl AppWatcher {
             reported_failures: BTreeSet::new(),
             checked_replacements: BTreeSet::new(),
             stopping: BTreeSet::new(),
-            printed_tails: BTreeMap::new(),
+            printed_tails: BTreeSet::new(),
             terminal,
             data_dir: None,
             is_cluster: false,

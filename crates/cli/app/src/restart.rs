@@ -184,9 +184,18 @@ pub(crate) async fn transition(
             WaitOutcome::Gone if goal == ServiceGoal::Stopped => continue,
             WaitOutcome::Gone => return Ok(Exit::Conflict),
         }
-        let names = services.iter().map(|service| format!("{app}/{service}"));
-        for name in names.filter(|name| !external.contains(name)) {
-            session.terminal.info(&format!("{name} {done_text}"));
+        for service in services {
+            let name = format!("{app}/{service}");
+            let mut before = baselines[app].services.iter();
+            let is_scheduled = before.any(|it| it.name == *service && it.schedule.is_some());
+            if is_scheduled && goal == ServiceGoal::Replaced {
+                session.terminal.info(&format!(
+                    "{name} is active. A restart neither starts nor stops a run; `synod run` and \
+                     `synod task cancel` do"
+                ));
+            } else if !external.contains(&name) {
+                session.terminal.info(&format!("{name} {done_text}"));
+            }
         }
     }
     Ok(Exit::Success)

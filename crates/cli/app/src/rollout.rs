@@ -10,12 +10,13 @@ use synod_cli_session::deadline::CommandDeadline;
 use synod_cli_session::rollout_text::report;
 use synod_cli_session::rollout_tracker::{
     RolloutTracker, awaiting_promotion, check_halted_needs, describe_revert, is_advancing,
-    open_rollout, promotion_hints,
+    promotion_hints,
 };
 use synod_cli_session::wait::WaitArgs;
 use synod_cli_session::{CliSession, run_app_command};
+use synod_jobs::ServiceStatus;
 use synod_operation::{Failure, FailureKind};
-use synod_placement::{RolloutPhase, ServiceState};
+use synod_placement::{JobState, RolloutPhase, ServiceState};
 use synod_term::Exit;
 
 use crate::service_target::{CommonArgs, ServiceTarget, note_unknown_outcome, wait_within};
@@ -103,7 +104,12 @@ async fn execute(session: &CliSession, args: &RolloutArgs) -> Result<Exit> {
 }
 
 async fn only_open_rollout(target: &ServiceTarget<'_>) -> Result<String> {
-    let open = target.services().await?.into_iter().filter(|it| open_rollout(it).is_some());
+    // A stopped service keeps its rollout.
+    let is_open = |service: &ServiceStatus| {
+        service.desired != JobState::Remove
+            && service.rollout.as_ref().is_some_and(|rollout| rollout.stable_version.is_some())
+    };
+    let open = target.services().await?.into_iter().filter(is_open);
     match &open.map(|service| service.name).collect::<Vec<_>>()[..] {
         [] => Err(target.conflict("has no rollout in progress")),
         [only] => Ok(only.clone()),

@@ -161,7 +161,10 @@ fn check_service(service: &ServiceStatus) -> Option<PendingService> {
             (format!("{} is reloading", service.reloading_instances().next()?.id), false)
         }
         (state, None) => {
-            (summary.reason.clone().unwrap_or_else(|| state.to_string()), service.keeps_failing())
+            let mut reason = summary.reason.clone().unwrap_or_else(|| state.to_string());
+            let progress = service.rollout.iter().flat_map(|rollout| &rollout.progress);
+            reason.extend(progress.flat_map(|it| &it.waiting).map(|it| format!("; {it}")));
+            (reason, service.keeps_failing())
         }
     };
     Some(PendingService { name: format!("{}/{}", summary.app, service.name), reason, is_failing })

@@ -3,10 +3,24 @@
 use std::time::Duration;
 
 use synod_jobs::{RolloutStatus, ServiceStatus};
-use synod_placement::{GateReading, RolloutPhase};
+use synod_placement::{GateReading, RolloutPhase, RolloutProgress};
 use synod_spec::RolloutPolicy;
 use synod_term::{Table, Terminal, printable};
 use synod_text::format_duration;
+
+/// A step whose instances take longer to start is overdue.
+const SLOW_START: Duration = Duration::from_secs(10);
+
+/// Returns the reason that a step has not passed, once it has taken longer than expected.
+pub(crate) fn overdue_reason(rollout: &RolloutStatus) -> Option<&str> {
+    let progress = rollout.progress.as_ref()?;
+    let expected = match rollout.state.phase {
+        RolloutPhase::Starting => SLOW_START,
+        _ => rollout.state.policy.hold,
+    };
+    let is_overdue = Duration::from_millis(progress.elapsed_ms) >= expected;
+    progress.waiting.as_deref().filter(|it| is_overdue && !it.starts_with(RolloutProgress::HOLDING))
+}
 
 /// Returns one line, which changes only with the phase or the step.
 pub fn headline(service: &ServiceStatus, rollout: &RolloutStatus) -> String {

@@ -10,9 +10,9 @@ use synod_client::AdminClient;
 use synod_jobs::{AppStatus, ApplyPlan, ServiceStatus};
 use synod_operation::{Failure, FailureKind};
 use synod_placement::{Desired, Instance, JobState, Rollout, RolloutPhase};
-use synod_term::Terminal;
+use synod_term::{Terminal, printable};
 
-use crate::rollout_text::{headline, report};
+use crate::rollout_text::{headline, overdue_reason, report};
 
 /// The time between two printed measurements of one step.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -28,6 +28,8 @@ struct FollowedRollout {
     id: u64,
     has_ended: bool,
     printed_headline: String,
+    /// The last reason for waiting, without its numbers, which change every second.
+    printed_reason: Option<String>,
     printed_at: Instant,
 }
 
@@ -41,8 +43,13 @@ impl RolloutTracker {
     /// Follows a rollout, unless the outcome of the service's previous one is still unreported.
     pub fn follow(&mut self, service: &str, id: u64) {
         if self.by_service.get(service).is_none_or(|known| known.has_ended && known.id != id) {
-            let (printed_headline, printed_at) = (String::new(), Instant::now());
-            let followed = FollowedRollout { id, has_ended: false, printed_headline, printed_at };
+            let followed = FollowedRollout {
+                id,
+                has_ended: false,
+                printed_headline: String::new(),
+                printed_reason: None,
+                printed_at: Instant::now(),
+            };
             self.by_service.insert(service.to_owned(), followed);
         }
     }
@@ -72,10 +79,20 @@ impl RolloutTracker {
             }
             let headline = headline(service, rollout);
             let is_due = followed.printed_at.elapsed() >= REPORT_INTERVAL;
+            let reason = overdue_reason(rollout);
+            let kind = reason.map(|reason| reason.replace(|c: char| !c.is_alphabetic(), ""));
             if followed.printed_headline != headline {
                 lines.push(headline.clone());
+                followed.printed_reason = None;
             } else if is_due && is_advancing(service) && !terminal.can_redraw() {
                 lines.extend(report(service, terminal));
+                followed.printed_reason = kind;
+            } else if let Some(reason) =
+                reason.filter(|_| is_due || followed.printed_reason != kind)
+            {
+                let (app, name) = (&status.app, &service.name);
+                lines.push(format!("{app}/{name}: waiting: {}", printable(reason, false)));
+                followed.printed_reason = kind;
             } else {
                 continue;
             }

@@ -1,5 +1,6 @@
 //! Tests canary and blue-green rollouts, `synod scale` and autoscaling on one machine.
 
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -125,7 +126,8 @@ fn newer_apply_supersedes_rollout() {
     let first = CliOutput(first.wait_with_output().unwrap());
     first.expect_code(4);
     first.expect_stderr("superseded");
-    check(&home, "synod rollout abort", 0, &["was reverted: it was aborted"]);
+    check(&home, "synod stop web && synod rollout abort", 0, &["was reverted: it was aborted"]);
+    check(&home, "synod restart web", 0, &[]);
     assert_eq!(home.get(HOST, "/mode").1, "v1 fine");
     check(&home, "synod up --detach --no-canary", 0, &[]);
     assert_eq!(home.get(HOST, "/mode").1, "v3 fine");
@@ -146,4 +148,16 @@ fn scales_by_command_and_by_requests() {
         wait_for_text("at its maximum of 2", || home.run(["why", "web"]).stdout());
     });
     wait_for_event(&home, "web was scaled from 2 to 1: the peak");
+}
+
+#[test]
+fn up_says_why_a_step_waits() {
+    let home = start(GATED);
+    write_code(&home, "v2");
+    let mut up = home.command(["up", "--detach"]).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(up.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("web: waiting: the new version has served 0 of")));
+    check(&home, "synod rollout abort", 0, &[]);
+    lines.for_each(drop);
+    assert_eq!(up.wait().unwrap().code(), Some(1));
 }

@@ -102,11 +102,12 @@ impl AppWatcher {
         Ok(collected)
     }
 
-    /// Prints `lines`, unless they equal those of the service's previous failure.
+    /// Prints `lines`, unless they repeat an earlier failure of the service. Numbers such as times
+    /// and ports do not count as a difference.
     fn print_tail(&mut self, service: &str, lines: &[LogLine]) {
-        let tail: Vec<_> = lines.iter().map(|line| line.text.clone()).collect();
-        let is_new = self.printed_tails.get(service) != Some(&tail);
-        self.printed_tails.insert(service.to_owned(), tail);
+        let words = lines.iter().flat_map(|line| line.text.split_whitespace());
+        let tail = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
+        let is_new = self.printed_tails.insert((service.to_owned(), tail));
         let formatted =
             lines.iter().filter_map(|line| log_lines::format_line(line, &self.terminal));
         let text: Vec<_> = formatted.map(|line| format!("  {line}")).collect();

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use synod_client::AdminClient;
-use synod_diagnosis::{Cause, Reason};
+use synod_diagnosis::{Cause, Reason, ServiceFacts};
 use synod_jobs::{AppStatus, ServiceStatus};
 use synod_placement::{JobState, Rollout, RolloutPhase, RunOutcome};
 
@@ -32,6 +32,19 @@ pub(super) async fn add(
         causes.extend(limited_autoscaler(service));
     }
     Ok(())
+}
+
+/// Keeps the crashes of a reverted version out of the service's recent problems. The time of the
+/// revert does not separate them, because its instances can still crash while they stop.
+pub(super) fn skip_reverted_crashes(service: &ServiceStatus, facts: &mut ServiceFacts) {
+    let mut instances = service.instances.iter().map(|report| &report.instance);
+    let has_crashed = instances.any(|it| it.version == service.version && it.restarts > 0);
+    if rollout_in(service, RolloutPhase::Reverted).is_some()
+        && !has_crashed
+        && let Some(last) = facts.crashes.last()
+    {
+        facts.recent_since_ms = facts.recent_since_ms.max(last.at_ms + 1);
+    }
 }
 
 pub fn halted_rollout(service: &ServiceStatus) -> Option<Cause> {
@@ -127,7 +140,15 @@ fn failed_run(task: &ServiceStatus, since_ms: u64) -> Option<Cause> {
 
 fn limited_autoscaler(service: &ServiceStatus) -> Option<Cause> {
     let (max, decision) = (service.autoscale?.max, service.scaling.as_ref()?);
-    let (rule, problem, remedy) = if decision.from == decision.to {
+    let open = service.rollout.as_ref().filter(|rollout| rollout.stable_version.is_some());
+    let (rule, problem, remedy) = if open.and_then(|it| it.state.stable_start_obstacle()).is_some()
+    {
+        if decision.from != decision.to {
+            return None;
+        }
+        let remedy = "wait for the promotion, or end the rollout with `synod up --no-canary`";
+        ("autoscale-held", "is not scaled during its rollout".to_owned(), remedy)
+    } else if decision.from == decision.to {
         let remedy = "check the nodes with `synod doctor`, or choose another target in `instances`";
         ("autoscale-unmeasured", "lacks a measurement for autoscaling".to_owned(), remedy)
     } else if decision.to == max {

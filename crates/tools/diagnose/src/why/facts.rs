@@ -17,6 +17,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_placement::{JobSummary, Phase, ServiceState};
 use synod_spec::{Kind, Service as ServiceSpec, TemplateSegment};
 
+use super::automation;
 use super::history::AppHistory;
 use super::log_text::{self, line_text};
 use super::ports;
@@ -63,6 +64,7 @@ pub(super) async fn collect(
             };
             let mut service = service_facts(status, &addresses, &lines, &is_local)?;
             history.apply_to(&mut service, &lines)?;
+            automation::skip_reverted_crashes(status, &mut service);
             if let Some(applied) = services.get(&status.name) {
                 service.callees = referenced_services(applied, services.keys());
                 // No gateway listens inside a Pod, so a service's port cannot clash there.
