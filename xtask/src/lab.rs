@@ -10,7 +10,7 @@ use anyhow::Context;
 use crate::{build, cargo, overlay_build};
 
 /// The number of seeds that must pass for each profile.
-const SEEDS: [(&str, u32); 14] = [
+const SEEDS: [(&str, u32); 15] = [
     ("safety", 8000),
     ("liveness", 5000),
     ("disk", 4000),
@@ -21,6 +21,7 @@ const SEEDS: [(&str, u32); 14] = [
     ("streams", 3000),
     ("keyspace", 1000),
     ("snapshots", 1000),
+    ("zookeeper", 3000),
     ("multi-paxos", 1000),
     ("paxos", 2000),
     ("byzantine", 20_000),

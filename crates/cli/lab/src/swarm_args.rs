@@ -23,7 +23,7 @@ pub(crate) struct SwarmArgs {
     protocol: Option<ProtocolArg>,
 
     /// The focus of the test: byzantine, byzantine-store, copies, disk, keyspace, liveness,
-    /// membership, multi-paxos, paxos, safety, snapshots, storage, strangers or streams
+    /// membership, multi-paxos, paxos, safety, snapshots, storage, strangers, streams or zookeeper
     /// [default: safety]
     #[arg(long, value_name = "NAME")]
     profile: Option<Profile>,

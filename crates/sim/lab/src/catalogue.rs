@@ -3,7 +3,8 @@
 //! Each bug that applies to Synod has a file in `overlays/`, which `cargo xtask mutants` applies to
 //! a copy of the tree. To measure the simulator, the search then runs seeds until one fails;
 //! `docs/internals/mutants.md` has the results. Ids start with `P` for Paxos, `M` for Multi-Paxos,
-//! `R` for Raft and the store, `F` for proposal forwarding, and `B` for the Byzantine mode.
+//! `R` for Raft and the store, `F` for proposal forwarding, `B` for the Byzantine mode, and `Z` for
+//! the ZooKeeper front.
 
 mod inapplicable;
 mod overlays;

@@ -103,6 +103,9 @@ impl MutantSearch<'_> {
         if bug.id.starts_with('M') {
             return vec![Profile::MultiPaxos];
         }
+        if bug.id.starts_with('Z') {
+            return vec![Profile::ZooKeeper];
+        }
         // These bugs are outside the PBFT core, which is all that `Byzantine` runs.
         if matches!(bug.id, "B26" | "B27" | "B28" | "B29") {
             return vec![Profile::ByzantineStore];

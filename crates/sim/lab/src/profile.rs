@@ -39,10 +39,13 @@ pub enum Profile {
     Strangers,
     /// Stream appends and reads while members lose power, fall behind and are replaced.
     Streams,
+    /// Sessions, watches and locks of ZooKeeper clients, on the front of each member.
+    #[serde(rename = "zookeeper")]
+    ZooKeeper,
 }
 
 impl Profile {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Byzantine,
         Self::ByzantineStore,
         Self::Copies,
@@ -57,6 +60,7 @@ impl Profile {
         Self::Storage,
         Self::Strangers,
         Self::Streams,
+        Self::ZooKeeper,
     ];
 
     /// Returns the name used on the command line and in files.
@@ -77,6 +81,7 @@ impl Profile {
             Self::Storage => "storage",
             Self::Strangers => "strangers",
             Self::Streams => "streams",
+            Self::ZooKeeper => "zookeeper",
         }
     }
 
@@ -108,6 +113,7 @@ impl Profile {
             Self::Storage => 5,
             Self::Strangers => 6,
             Self::Streams => 7,
+            Self::ZooKeeper => 9 << 56,
         };
         seed.wrapping_mul(8).wrapping_add(offset)
     }
@@ -122,7 +128,8 @@ impl fmt::Display for Profile {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "unknown profile {0:?}; the profiles are byzantine, byzantine-store, copies, disk, keyspace, \
-     liveness, membership, multi-paxos, paxos, safety, snapshots, storage, strangers and streams"
+     liveness, membership, multi-paxos, paxos, safety, snapshots, storage, strangers, streams and \
+     zookeeper"
 )]
 pub struct ParseProfileError(String);
 

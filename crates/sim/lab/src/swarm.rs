@@ -17,6 +17,7 @@ mod membership;
 mod params;
 mod timeline;
 mod workload;
+mod zookeeper;
 
 use synod_record::{ConsensusProtocol, RunMode, Script};
 
@@ -69,6 +70,7 @@ impl Swarm {
             Profile::Liveness => (ConsensusProtocol::Raft, RunMode::Liveness),
             Profile::MultiPaxos => (ConsensusProtocol::MultiPaxos, RunMode::Safety),
             Profile::Paxos => (ConsensusProtocol::Paxos, RunMode::Safety),
+            Profile::ZooKeeper => (ConsensusProtocol::ZooKeeper, RunMode::Safety),
             Profile::Copies
             | Profile::Disk
             | Profile::Keyspace
@@ -79,7 +81,7 @@ impl Swarm {
             | Profile::Strangers
             | Profile::Streams => (ConsensusProtocol::Raft, RunMode::Safety),
         };
-        Script {
+        let mut script = Script {
             version: VERSION,
             seed,
             protocol,
@@ -94,7 +96,11 @@ impl Swarm {
             faults,
             message_faults: Vec::new(),
             duration_us: config.duration_us,
+        };
+        if self.profile == Profile::ZooKeeper {
+            zookeeper::adapt(&mut script, &mut rng.fork(8));
         }
+        script
     }
 }
 
@@ -137,6 +143,7 @@ impl SeedConfig {
             Profile::Storage => rng.weighted(&[(1, 25), (2, 5), (3, 50), (5, 20)]),
             Profile::Strangers => rng.weighted(&[(2, 5), (3, 50), (4, 20), (5, 25)]),
             Profile::Streams => rng.weighted(&[(1, 15), (2, 5), (3, 60), (5, 20)]),
+            Profile::ZooKeeper => rng.weighted(&[(1, 5), (3, 75), (5, 20)]),
         };
         let members = swarm.members.or(drawn_members).expect("some weight is not zero").max(1);
         let drawn_clients =
@@ -145,6 +152,9 @@ impl SeedConfig {
         // A Paxos decision takes only a few messages, so all faults must fit into a short time.
         let election_timeout_us = if is_paxos {
             rng.log_uniform(10_000, 160_000)
+        } else if profile == Profile::ZooKeeper {
+            // Faults must outlast sessions, whose timeout is at least four seconds.
+            rng.uniform(300_000, 1_000_000)
         } else {
             rng.log_uniform(50_000, 800_000)
         };
@@ -152,7 +162,7 @@ impl SeedConfig {
             Profile::Byzantine => rng.uniform(6, 20),
             Profile::ByzantineStore => rng.uniform(10, 30),
             Profile::Liveness => rng.uniform(12, 40),
-            Profile::MultiPaxos => rng.uniform(20, 50),
+            Profile::MultiPaxos | Profile::ZooKeeper => rng.uniform(20, 50),
             Profile::Paxos => rng.uniform(10, 40),
             Profile::Copies
             | Profile::Disk
@@ -267,6 +277,10 @@ const fn enable_percent(profile: Profile, class: FaultClass) -> u32 {
         (Profile::Streams, F::Disk | F::Partition) => 45,
         (Profile::Streams, F::Membership | F::Corruption) => 20,
         (Profile::Streams, _) => 30,
+        (Profile::ZooKeeper, F::Operator | F::Partition) => 65,
+        (Profile::ZooKeeper, F::Crash | F::Links) => 45,
+        (Profile::ZooKeeper, F::Disk | F::Membership | F::Corruption) => 12,
+        (Profile::ZooKeeper, _) => 25,
     }
 }
 

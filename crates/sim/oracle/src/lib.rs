@@ -15,6 +15,8 @@
 //! - **Messages.** No message may be sent before the state that it promises is durable. A model of
 //!   each disk (`shadow`) tracks which writes are durable, so every message is checked even without
 //!   a crash.
+//! - **The ZooKeeper front.** Its clients' responses, events and sessions are compared with a model
+//!   of the tree (`zookeeper`).
 //!
 //! All checks are incremental: their cost depends on the size of a change, not of the state.
 
@@ -54,6 +56,7 @@ mod stream_order;
 mod succession;
 mod truth;
 mod watches;
+mod zookeeper;
 
 pub use linearizability::{RegisterEffect, RegisterStep, check_linearizable};
 pub use oracles::{OracleCategory, OracleOptions, OracleVerdict, Oracles};

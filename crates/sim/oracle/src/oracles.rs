@@ -3,7 +3,8 @@
 use synod_base::{ClusterId, KeyspaceId, MemberId, Time};
 use synod_keyspace::{KeyRange, RangeRequest};
 use synod_record::{
-    EndState, KeyRead, Observation, Observer, Script, Violation, decode_serial, parse_key,
+    ConsensusProtocol, EndState, KeyRead, Observation, Observer, Script, Violation, decode_serial,
+    parse_key,
 };
 use synod_replica::Replica;
 
@@ -41,9 +42,10 @@ use crate::stream_order::StreamOrderOracle;
 use crate::succession::SuccessionOracle;
 use crate::truth::{GroundTruth, RevisionChange};
 use crate::watches::WatchOracle;
+use crate::zookeeper::ZooKeeperOracles;
 
 /// The keyspace that clients use.
-const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
+pub(crate) const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OracleOptions {
@@ -176,6 +178,7 @@ pub struct Oracles {
     oracle_set: OracleSet,
     /// If present, it runs instead of `oracle_set`.
     honest_agreement: Option<HonestAgreementOracle>,
+    zookeeper: Option<ZooKeeperOracles>,
 }
 
 impl Oracles {
@@ -221,6 +224,8 @@ impl Oracles {
         let script = Script { calls: Vec::new(), message_faults: Vec::new(), ..script.clone() };
         Self {
             honest_agreement: HonestAgreementOracle::for_script(&script),
+            zookeeper: (script.protocol == ConsensusProtocol::ZooKeeper)
+                .then(|| ZooKeeperOracles::new(&script)),
             script,
             now: Time::ZERO,
             calls: CallHistory::default(),
@@ -434,7 +439,8 @@ impl Observer for Oracles {
         }
         let (cx, oracle_set) = self.context_and_oracles();
         oracle_set.observe(&cx, observation)?;
-        self.update_shared_state(observation)
+        self.update_shared_state(observation)?;
+        self.zookeeper.as_mut().map_or(Ok(()), |oracles| oracles.observe(at, observation))
     }
 }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use synod_base::{Position, Revision};
 
 use crate::layout::{ClientId, Key, Serial};
-use crate::{KeySpan, ObservedRecord};
+use crate::{KeySpan, ObservedRecord, ZooKeeperCall};
 
 /// The failure reason of a call that refers to an unknown lease.
 pub const NO_LEASE: &str = "lease not found";
@@ -155,6 +155,9 @@ pub enum StoreCall {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         span: Option<KeySpan>,
     },
+    /// Only under [`ConsensusProtocol::ZooKeeper`](crate::ConsensusProtocol::ZooKeeper).
+    #[serde(rename = "zookeeper")]
+    ZooKeeper(ZooKeeperCall),
 }
 
 /// The precondition of an append, relative to the state that its client has seen.

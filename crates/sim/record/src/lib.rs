@@ -15,6 +15,7 @@ mod script;
 mod span;
 mod streams;
 mod trace;
+mod zookeeper;
 
 pub use call::{CallOutcome, ExpectedStreamState, KeyRead, LeaseName, NO_LEASE, OpId, StoreCall};
 pub use knowledge::{ClientKnowledge, StreamCursors, StreamKnowledge, revision_at};
@@ -33,3 +34,4 @@ pub use script::{
 pub use span::KeySpan;
 pub use streams::{ObservedRecord, RECORDS_DROPPED, StreamLimits, build_record, same_kind_query};
 pub use trace::{EventId, Trace, TraceEvent, TraceEventKind};
+pub use zookeeper::{ZnodeRead, ZnodeWrite, ZooKeeperCall, ZooKeeperObservation};

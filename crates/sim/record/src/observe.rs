@@ -8,7 +8,7 @@ use synod_raft::RaftMessage;
 use synod_replica::{DiskJob, DiskLane, Replica, ReplicaInput, ReplicaOutput};
 use synod_wal::FileName;
 
-use crate::{CallOutcome, ClientId, KeyRead, OpId, StoreCall};
+use crate::{CallOutcome, ClientId, KeyRead, OpId, StoreCall, ZooKeeperObservation};
 
 /// Identifies a participant of a run: members start at 1, clients at 1000, and 0 is the simulator.
 pub type NodeId = u32;
@@ -123,6 +123,10 @@ pub enum Observation<'a> {
     WatchCompacted {
         client: ClientId,
         compacted: Revision,
+    },
+    ZooKeeper {
+        client: ClientId,
+        seen: ZooKeeperObservation<'a>,
     },
 }
 

@@ -66,6 +66,9 @@ pub enum ConsensusProtocol {
     PbftStore,
     /// The store on Raft.
     Raft,
+    /// The store on Raft, whose clients use the ZooKeeper front of each member.
+    #[serde(rename = "zookeeper")]
+    ZooKeeper,
 }
 
 impl ConsensusProtocol {

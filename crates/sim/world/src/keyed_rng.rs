@@ -25,6 +25,7 @@ pub(crate) enum RngDomain {
     Lie,
     TwinSide,
     JobLatency,
+    FrontDelay,
 }
 
 /// Derives an independent RNG for each key.

@@ -31,6 +31,7 @@ mod storage_faults;
 mod store;
 mod successors;
 mod world;
+mod zookeeper;
 
 pub use run::{RecordingMode, RunResult, RunStats};
 pub use store::message_label;
@@ -49,6 +50,9 @@ pub fn run(script: &Script, observer: &mut dyn Observer, recording: RecordingMod
         ConsensusProtocol::Pbft | ConsensusProtocol::PbftStore => byzantine::run(script, recording),
         ConsensusProtocol::Raft => {
             world::World::<store::StoreNode>::run(script, observer, recording)
+        }
+        ConsensusProtocol::ZooKeeper => {
+            world::World::<zookeeper::ZooKeeperNode>::run(script, observer, recording)
         }
     }
 }

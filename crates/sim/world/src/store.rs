@@ -35,7 +35,7 @@ mod damage;
 pub(crate) mod labels;
 mod restore;
 mod watch;
-mod wire;
+pub(crate) mod wire;
 
 use calls::{KEYSPACE, decode_read, key_range};
 pub use labels::message_label;

@@ -17,7 +17,7 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         Profile::Disk | Profile::Storage => 85,
         Profile::Membership => 70,
         Profile::Snapshots => 100,
-        Profile::Streams => 85,
+        Profile::Streams | Profile::ZooKeeper => 85,
         _ => 50,
     };
     let snapshot_after_bytes =
@@ -29,7 +29,7 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
         if rng.percent(15) { rng.log_uniform_u32(256, 8 << 10) } else { 1 << 20 };
     let history_revisions = match config.profile {
         // Short enough that a snapshot holds less history than a member's watchers have missed.
-        Profile::Snapshots if rng.percent(60) => rng.log_uniform(4, 32),
+        Profile::Snapshots | Profile::ZooKeeper if rng.percent(60) => rng.log_uniform(4, 32),
         _ if rng.percent(30) => rng.log_uniform(16, 512),
         _ => 100_000,
     };

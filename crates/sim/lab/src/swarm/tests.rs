@@ -103,5 +103,5 @@ fn covers_every_fault_and_call() {
         }
     }
     assert_eq!(faults.len(), 32, "25 kinds of faults and 7 of operators' actions");
-    assert_eq!(calls.len(), 23);
+    assert_eq!(calls.len(), 24);
 }

@@ -5,7 +5,7 @@
 
 use synod_record::{ClientCall, ClientId, ExpectedStreamState, KeySpan, StoreCall, Timed};
 
-use super::{SeedConfig, lease_ids};
+use super::{SeedConfig, lease_ids, zookeeper};
 use crate::Profile;
 use crate::rng::ScriptRng;
 
@@ -47,8 +47,12 @@ pub(super) fn calls(
         | Profile::Storage
         | Profile::Strangers
         | Profile::Streams => rng.log_uniform_u32(50, 1200),
+        Profile::ZooKeeper => rng.log_uniform_u32(50, 800),
     };
     let operations = operations.unwrap_or(sampled_operations);
+    if config.profile == Profile::ZooKeeper {
+        return zookeeper::calls(config, operations, rng);
+    }
     let key_count = rng.uniform_u32(1, 8);
     let retry_percent = *rng.pick(&[0, 50, 100, 100]);
     let is_bursty = rng.percent(30);

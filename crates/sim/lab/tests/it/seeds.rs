@@ -89,6 +89,24 @@ fn streams_are_written_and_read_back() {
 }
 
 #[test]
+fn zookeeper_clients_resume_expire_and_get_events() {
+    let swarm = Swarm { operations: Some(200), ..Swarm::new(Profile::ZooKeeper) };
+    let mut missing_labels =
+        vec!["ChildrenChanged", "Deleted /lock/", "expired", "restore watches", "resumed", "sync"];
+    for seed in 1..=12 {
+        let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
+        assert_eq!(result.violation, None, "seed {seed}");
+        for event in run.trace.expect("trace was recorded").events {
+            if let TraceEventKind::Invoked { label } | TraceEventKind::State { label } = event.kind
+            {
+                missing_labels.retain(|prefix| !label.starts_with(prefix));
+            }
+        }
+    }
+    assert_eq!(missing_labels, [""; 0]);
+}
+
+#[test]
 fn member_passes_corrupt_record_file_that_peers_have_dropped() {
     assert_eq!(check_script(&Swarm::new(Profile::Streams).script(1238)).violation, None);
 }

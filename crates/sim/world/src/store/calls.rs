@@ -161,6 +161,7 @@ pub(crate) fn plan(
             conditional(key, held, delete(key))
         }
         StoreCall::Watch { .. } => RequestPlan::Watch,
+        StoreCall::ZooKeeper(_) => return Err("the members have no ZooKeeper front"),
     })
 }
 

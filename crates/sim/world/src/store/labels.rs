@@ -312,6 +312,7 @@ pub(crate) fn call(call: &StoreCall) -> String {
         StoreCall::Watch { credit, span: Some(span) } => {
             format!("watch {span}, {credit} at a time")
         }
+        StoreCall::ZooKeeper(_) => "a ZooKeeper call".into(),
     }
 }
 
