@@ -357,6 +357,11 @@ impl<M> Machine<M> {
             // them.
             self.feed_woken_watches(now);
         }
+        if let Command::Tree { keyspace, .. } = request.command {
+            // The entry makes many revisions, and a full keyspace compacts all but the last at once.
+            self.feed_woken_watches(now);
+            self.trimmer.hold_next_revisions(&mut self.state.keyspaces, keyspace);
+        }
         self.state.applied = position;
         let clock = self.state.keyspaces.clock();
         let result = self.state.keyspaces.apply(position.index, request);
@@ -368,6 +373,10 @@ impl<M> Machine<M> {
         }
         if let Ok(applied) = &result {
             self.propagate_effects(position, applied);
+        }
+        if let Command::Tree { .. } = request.command {
+            // This also releases the hold, except for the watchers that are still behind.
+            self.feed_woken_watches(now);
         }
         result
     }

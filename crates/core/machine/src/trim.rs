@@ -64,6 +64,16 @@ impl HistoryTrimmer {
         }
     }
 
+    /// Holds a keyspace's coming revisions until the next [update](Self::update_holds). An existing
+    /// hold already covers them.
+    pub(crate) fn hold_next_revisions(&mut self, keyspaces: &mut Keyspaces, keyspace: KeyspaceId) {
+        if let Ok(newest) = keyspaces.revision(keyspace)
+            && self.held_keyspaces.insert(keyspace)
+        {
+            keyspaces.hold_history(keyspace, Some(newest.next())).expect("the keyspace exists");
+        }
+    }
+
     /// Holds the history that slow watchers and long reads still need.
     pub(crate) fn update_holds(
         &mut self,

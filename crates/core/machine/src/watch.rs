@@ -74,6 +74,15 @@ impl WatchTable {
         if self.index.is_empty() {
             return;
         }
+        if keyspaces.events(keyspace, revision).next().is_none() {
+            // The entry exceeded the hold limits, and has freed its own first revisions. Any watch
+            // may have matched them, so each must fail.
+            let affected =
+                self.watches.iter().filter(|(_, watch)| watch.cursor.keyspace == keyspace);
+            for (id, _) in affected {
+                self.woken.entry(*id).or_insert(revision);
+            }
+        }
         for event in keyspaces.events(keyspace, revision) {
             for watcher in self.index.matching(keyspace, &event.kv.key) {
                 self.woken.entry(WatchId::new(watcher)).or_insert(revision);

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use synod_base::Revision;
-use synod_keyspace::{Command, KeyRange, Op, Put, Txn};
+use synod_keyspace::{Command, HoldLimits, KeyRange, Op, Put, TREE_FEATURE_LEVEL, Txn};
 use synod_replica::{DiskLane, Error, MachineResponse, ReplicaInput, ReplicaOptions, WatchId};
+use synod_znode::{PasswordHash, TreeCommand};
 
 use crate::fixture::{ReplicaFixture, SYNOD, put, small_options, without_snapshots};
 
@@ -51,6 +52,40 @@ fn delivers_later_writes_in_range() {
         node.apply(put(&format!("b/{n}"), "x")).expect("applied");
     }
     assert_eq!(delivered(&node), [3, 5, 7]);
+}
+
+/// Watches a keyspace whose quota leaves no history, and then applies one entry with five revisions.
+fn watch_entry_of_full_keyspace(hold_limits: HoldLimits, credit: u32) -> ReplicaFixture {
+    let options =
+        ReplicaOptions { feature_level: TREE_FEATURE_LEVEL, hold_limits, ..small_options() };
+    let mut node = ReplicaFixture::new(options);
+    node.apply(Command::RaiseFeatures { level: TREE_FEATURE_LEVEL }).expect("applied");
+    node.apply(Command::SetBudgets { keyspace: SYNOD, quota_bytes: Some(1), history: None })
+        .expect("applied");
+    let open = |id| {
+        let session = node.grant_lease(id, 60);
+        TreeCommand::OpenSession { session, timeout_ms: 1, password: PasswordHash([0; 32]) }
+    };
+    let commands = (1..=5).map(open).collect();
+    open_watch(&mut node, KeyRange::prefix("s"), None, credit);
+    node.apply(Command::Tree { keyspace: SYNOD, commands }).expect("applied");
+    node
+}
+
+#[test]
+fn delivers_every_revision_of_an_entry_that_compacts_itself() {
+    for credit in [0, 100] {
+        let mut node = watch_entry_of_full_keyspace(HoldLimits::default(), credit);
+        node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 1 });
+        assert_eq!(delivered(&node), [2, 3, 4, 5, 6]);
+    }
+}
+
+#[test]
+fn fails_if_an_entry_frees_its_own_revisions() {
+    let node =
+        watch_entry_of_full_keyspace(HoldLimits { bytes_max: 1, ..HoldLimits::default() }, 100);
+    assert_eq!((delivered(&node), node.watch_errors.len()), (vec![], 1));
 }
 
 #[test]
