@@ -40,7 +40,7 @@ variants!(TreeCommand, "a tree command" {
     1 => OpenSession { session, timeout_ms, password },
     2 => ResumeSession { session, password },
     3 => RemoveSession { session },
-    4 => DeleteExpired { path },
+    4 => DeleteExpired { path, mzxid },
     5 => Import { removed, nodes },
 });
 variants!(TreeWrite, "a write" { 0 => Ops(ops), 1 => CloseSession });
@@ -160,8 +160,8 @@ mod tests {
         let resume = TreeCommand::ResumeSession { session, password };
         assert_golden(&resume, &alloc::format!("02 0700000000000000 {hash}"));
         assert_golden(&TreeCommand::RemoveSession { session }, "03 0700000000000000");
-        let expired = TreeCommand::DeleteExpired { path: "/".into() };
-        assert_golden(&expired, "04 010000002f");
+        let expired = TreeCommand::DeleteExpired { path: "/".into(), mzxid: Revision::new(2) };
+        assert_golden(&expired, "04 010000002f 0200000000000000");
         let import = TreeCommand::Import { removed: vec!["/".into()], nodes: vec![] };
         assert_golden(&import, "05 01000000 010000002f 00000000");
     }

@@ -19,8 +19,9 @@ pub struct PasswordHash(pub [u8; 32]);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TreeCommand {
-    /// Deletes a container or TTL node, if it has expired. Has no result.
-    DeleteExpired { path: String },
+    /// Deletes a container or TTL node that a member has found expired, unless it has children or
+    /// another `mzxid` by now. Has no result.
+    DeleteExpired { path: String, mzxid: Revision },
     /// Deletes the leaves at `removed`, and then writes `nodes`, ignoring ACLs. Parents must
     /// precede their children. Has one result.
     Import { removed: Vec<String>, nodes: Vec<ImportedNode> },

@@ -27,8 +27,8 @@ pub fn execute(
 ) -> Vec<WriteResult> {
     let mut executor = Executor { storage, now_ms: now.as_nanos() / 1_000_000 };
     match command {
-        TreeCommand::DeleteExpired { path } => {
-            executor.delete_if_expired(path);
+        TreeCommand::DeleteExpired { path, mzxid } => {
+            executor.delete_if_unchanged(path, *mzxid);
             Vec::new()
         }
         TreeCommand::Import { removed, nodes } => {
@@ -137,8 +137,9 @@ impl Executor<'_> {
         })
     }
 
-    fn delete_if_expired(&mut self, path: &str) {
-        if Znode::read(self.storage, path).is_some_and(|node| node.has_expired(self.now_ms)) {
+    fn delete_if_unchanged(&mut self, path: &str, mzxid: Revision) {
+        let node = Znode::read(self.storage, path);
+        if node.is_some_and(|node| node.record.mzxid == mzxid && node.may_expire()) {
             self.transact(QuotaCheck::Off, |txn| {
                 txn.remove_node(path);
                 Ok(Vec::new())

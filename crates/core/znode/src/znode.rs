@@ -47,13 +47,14 @@ impl<'a> Znode<'a> {
         }
     }
 
-    /// Returns whether this is a container or TTL node that is due for deletion.
+    /// Returns whether this is a container that has lost its last child, or a TTL node without
+    /// children.
     #[must_use]
-    pub fn has_expired(&self, now_ms: u64) -> bool {
+    pub fn may_expire(&self) -> bool {
         self.children.count == 0
             && match self.record.kind {
                 NodeKind::Container => self.children.creates != 0,
-                NodeKind::Ttl(ttl_ms) => now_ms.saturating_sub(self.record.mtime_ms) > ttl_ms,
+                NodeKind::Ttl(_) => true,
                 NodeKind::Ephemeral(_) | NodeKind::Persistent => false,
             }
     }

@@ -50,9 +50,14 @@ impl LeaseTimer {
         self.renewed_at = self.renewing_since.take();
     }
 
-    /// Returns whether the lease outlasts the client's trust in a response that is sent now.
+    pub(crate) fn is_renewing(&self) -> bool {
+        self.renewing_since.is_some()
+    }
+
+    /// Returns whether the lease outlasts the client's trust in a response that is sent now, by a
+    /// sixth of the timeout.
     pub(crate) fn allows_response(&self, now: Time) -> bool {
-        self.renewed_at.is_some_and(|at| now.since(at) < self.interval() + self.timeout / 3)
+        self.renewed_at.is_some_and(|at| now.since(at) < self.interval() + self.timeout / 6)
     }
 }
 
@@ -70,7 +75,7 @@ mod tests {
             let timer = LeaseTimer::new(timeout_ms, Some(at(0)));
             let expiry = at(0) + timer.ttl();
             for now in (0..60_000).step_by(50).map(at) {
-                assert!(!timer.allows_response(now) || now + timer.timeout * 2 / 3 <= expiry);
+                assert!(!timer.allows_response(now) || now + timer.timeout * 5 / 6 <= expiry);
                 assert!(timer.clone().start_renewal(now, now) || now + timer.timeout <= expiry);
             }
         }
@@ -82,7 +87,7 @@ mod tests {
         assert!(timer.start_renewal(at(0), at(0)));
         assert!(!timer.start_renewal(at(2_000), at(2_000)) && !timer.allows_response(at(1)));
         timer.on_renewed();
-        assert!(timer.allows_response(at(3_499)) && !timer.allows_response(at(3_500)));
+        assert!(timer.allows_response(at(2_499)) && !timer.allows_response(at(2_500)));
         assert!(!timer.start_renewal(at(3_000), at(1_000)));
         assert!(timer.start_renewal(at(3_000), at(2_000)));
     }

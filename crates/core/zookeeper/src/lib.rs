@@ -9,11 +9,12 @@
 //! | A client's requests apply in order | A connection has one call in flight, which holds all its consecutive writes. A call that fails closes the connection |
 //! | An event precedes any response that shows its change | The mirror advances and triggers watches in one step, and a response waits for the mirror |
 //! | A client never sees an older state | Resuming a session is a write, which also makes the writes of earlier connections fail |
-//! | A session outlives its client's timeout | Requests are served only while the session's lease is known to last that long |
+//! | A session outlives its client's trust in the connection | Packets are sent only while the session's lease is known to last that long |
 //! | `sync` and a read are linearizable | `sync` waits for the mirror to reach a linearizable revision |
 
 mod call;
 mod client_fault;
+mod expiry;
 mod lease_timer;
 mod mirror;
 mod reads;

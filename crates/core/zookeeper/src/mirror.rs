@@ -7,13 +7,12 @@ use core::ops::Bound;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use synod_base::{Bytes, Revision, decode_all};
+use synod_base::{Bytes, Revision, Time, decode_all};
 use synod_keyspace::{Event, KeyValue};
 use synod_znode::keys::{self, TreeKey};
-use synod_znode::{
-    ChangeKind, ChildrenRecord, NodeChange, NodeKind, NodeRecord, SessionEntry, SessionId,
-    TreeKeys, Znode,
-};
+use synod_znode::{ChangeKind, NodeChange, NodeRecord, SessionEntry, SessionId, TreeKeys};
+
+use crate::expiry::ExpiryTracker;
 
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
@@ -23,8 +22,7 @@ pub(crate) struct Mirror {
     pub(crate) totals: TreeTotals,
     /// Sessions whose ephemeral nodes have yet to be deleted.
     pub(crate) ended_sessions: BTreeSet<SessionId>,
-    /// A superset of the container and TTL nodes that can expire without a further change.
-    expiry_candidates: BTreeSet<String>,
+    expiry: ExpiryTracker,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,13 +44,13 @@ impl Mirror {
         let mut mirror = Self { revision, ..Self::default() };
         for kv in &kvs {
             mirror.totals.add(kv, 1);
-            mirror.index(kv);
+            mirror.index(kv, None);
         }
         mirror.entries = kvs.into_iter().map(ByKey).collect();
         mirror
     }
 
-    pub(crate) fn apply(&mut self, kv: &Arc<KeyValue>) {
+    pub(crate) fn apply(&mut self, now: Time, kv: &Arc<KeyValue>) {
         let previous = if kv.is_tombstone() {
             self.entries.take(&*kv.key)
         } else {
@@ -62,25 +60,18 @@ impl Mirror {
         if let Some(ByKey(previous)) = previous {
             self.totals.add(&previous, -1);
         }
-        self.index(kv);
+        self.index(kv, Some(now));
     }
 
-    fn index(&mut self, kv: &KeyValue) {
-        let is_relevant = match kv.key.get(..1) {
-            Some(keys::CHILDREN) => {
-                ChildrenRecord::decode(&kv.value).is_some_and(|it| it.count == 0)
-            }
-            Some(keys::NODES) => NodeRecord::decode(&kv.value).is_some_and(|it| is_ttl(it.kind)),
-            prefix => prefix == Some(keys::SESSIONS),
-        };
-        match is_relevant.then(|| TreeKey::parse(&kv.key)).flatten() {
-            Some(TreeKey::Children(path)) => _ = self.expiry_candidates.insert(path.into()),
-            Some(TreeKey::Node(path)) => _ = self.expiry_candidates.insert(path.into()),
-            Some(TreeKey::Session(id)) if session_entry(kv) == Some(SessionEntry::Ended) => {
-                self.ended_sessions.insert(id);
-            }
-            Some(TreeKey::Session(id)) => _ = self.ended_sessions.remove(&id),
-            Some(TreeKey::Ephemeral(..) | TreeKey::Multi) | None => {}
+    fn index(&mut self, kv: &KeyValue, now: Option<Time>) {
+        self.expiry.observe(kv, now);
+        if kv.key.starts_with(keys::SESSIONS)
+            && let Some(TreeKey::Session(id)) = TreeKey::parse(&kv.key)
+        {
+            match session_entry(kv) {
+                Some(SessionEntry::Ended) => self.ended_sessions.insert(id),
+                _ => self.ended_sessions.remove(&id),
+            };
         }
     }
 
@@ -96,18 +87,11 @@ impl Mirror {
         from.map(|entry| &*entry.0).take_while(move |kv| kv.key.starts_with(prefix))
     }
 
-    /// Returns the paths of the container and TTL nodes that are due for deletion.
-    pub(crate) fn expired_nodes(&mut self, now_ms: u64) -> Vec<String> {
-        let (mut candidates, mut expired) =
-            (core::mem::take(&mut self.expiry_candidates), Vec::new());
-        candidates.retain(|path| {
-            let Some(node) = Znode::read(self, path) else { return false };
-            if node.has_expired(now_ms) {
-                expired.push(path.clone());
-            }
-            node.has_expired(u64::MAX)
-        });
-        self.expiry_candidates = candidates;
+    /// See [`ExpiryTracker::expired`].
+    pub(crate) fn expired_nodes(&mut self, now: Time, wall_ms: u64) -> Vec<(String, Revision)> {
+        let mut expiry = core::mem::take(&mut self.expiry);
+        let expired = expiry.expired(self, now, wall_ms);
+        self.expiry = expiry;
         expired
     }
 }
@@ -130,10 +114,6 @@ pub(crate) fn node_changes(events: &[Arc<Event>]) -> Vec<NodeChange> {
     };
     let nodes = events.iter().filter(|event| event.kv.key.starts_with(keys::NODES));
     nodes.filter_map(|event| change(event)).collect()
-}
-
-fn is_ttl(kind: NodeKind) -> bool {
-    matches!(kind, NodeKind::Ttl(_))
 }
 
 fn session_entry(kv: &KeyValue) -> Option<SessionEntry> {

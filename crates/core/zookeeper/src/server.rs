@@ -149,7 +149,7 @@ impl ZooKeeperServer {
     /// Advances the mirror to `revision`. `events` are those of all revisions since the last input.
     pub fn on_events(&mut self, now: Time, events: &[Arc<Event>], revision: Revision) {
         for events in events.chunk_by(|left, right| left.kv.mod_revision == right.kv.mod_revision) {
-            self.apply_revision(events);
+            self.apply_revision(now, events);
         }
         self.shared.mirror.revision = revision;
         while let Some(id) = self.shared.pop_caught_up() {
@@ -159,7 +159,7 @@ impl ZooKeeperServer {
         }
     }
 
-    fn apply_revision(&mut self, events: &[Arc<Event>]) {
+    fn apply_revision(&mut self, now: Time, events: &[Arc<Event>]) {
         // A connection whose session has moved or ended gets no further event.
         for event in events.iter().filter(|event| event.kv.key.starts_with(keys::SESSIONS)) {
             if let Some(TreeKey::Session(session)) = TreeKey::parse(&event.kv.key) {
@@ -173,7 +173,7 @@ impl ZooKeeperServer {
             }
         }
         for event in events {
-            self.shared.mirror.apply(&event.kv);
+            self.shared.mirror.apply(now, &event.kv);
         }
     }
 
@@ -213,9 +213,9 @@ impl ZooKeeperServer {
         self.remove_ended_sessions();
         if now >= self.next_expiry_check {
             self.next_expiry_check = now + EXPIRY_INTERVAL;
-            for path in self.shared.mirror.expired_nodes(wall_ms) {
+            for (path, mzxid) in self.shared.mirror.expired_nodes(now, wall_ms) {
                 let len = path.len();
-                self.shared.calls.maintain(TreeCommand::DeleteExpired { path }, len);
+                self.shared.calls.maintain(TreeCommand::DeleteExpired { path, mzxid }, len);
             }
         }
     }

@@ -10,6 +10,7 @@ use super::ConnectionStatus;
 use super::handshake::{Handshake, HandshakeOutcome};
 use super::session::{ClientIo, ConnectionEnd, ServedSession};
 use super::shared::{CallPurpose, ClientInfo, SharedState};
+use crate::lease_timer::LeaseTimer;
 use crate::wire::{
     ConnectRequest, PACKET_BYTES_MAX, PASSWORD_LEN, PacketLengthError, Request, WatchEvent,
     split_packet,
@@ -121,9 +122,9 @@ impl Connection {
 
     /// Continues after a reply or a change of the mirror.
     pub(super) fn wake(&mut self, shared: &mut SharedState, now: Time) {
-        let before = (self.io.output.len(), self.status());
+        let status = self.status();
         self.advance(shared, now);
-        if before != (self.io.output.len(), self.status()) {
+        if !self.io.output.is_empty() || status != self.status() {
             shared.changed.push(self.io.id);
         }
     }
@@ -171,7 +172,12 @@ impl Connection {
     pub(super) fn take_output(&mut self, shared: &mut SharedState, now: Time, out: &mut Vec<u8>) {
         // Requests may have waited for the previous output to be taken.
         self.advance(shared, now);
-        self.io.take_output(out);
+        // A client may take a watch event, too, as proof that its session is alive.
+        let is_in_doubt = |lease: &LeaseTimer| lease.is_renewing() && !lease.allows_response(now);
+        if !matches!(&self.phase, ConnectionPhase::Serving(session) if is_in_doubt(&session.lease))
+        {
+            self.io.take_output(out);
+        }
     }
 
     pub(super) fn status(&self) -> ConnectionStatus {

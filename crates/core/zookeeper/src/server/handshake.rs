@@ -79,7 +79,14 @@ impl Handshake {
             shared.calls.start(self.connection, StoreCall::GrantLease(ttl));
             return HandshakeStep::GrantingLease;
         }
-        let command = TreeCommand::ResumeSession { session, password: self.password() };
+        let password = self.password();
+        // The write fails while the log is full, and the session must outlast the client's retries.
+        if let Some(SessionEntry::Live { record, .. }) = shared.mirror.session(session)
+            && record.password == password
+        {
+            shared.calls.start_detached(StoreCall::RenewLease(session));
+        }
+        let command = TreeCommand::ResumeSession { session, password };
         shared.calls.apply(self.connection, command, 0);
         HandshakeStep::WritingSession
     }

@@ -79,6 +79,7 @@ pub(super) enum CallOwner {
     Connection(ConnectionId, CallPurpose),
     /// A deletion that the next tick repeats if it fails.
     Maintenance,
+    None,
 }
 
 /// A connection has at most one call in flight for each purpose.
@@ -113,6 +114,11 @@ impl CallTable {
         self.maintenance_calls += 1;
         let call = StoreCall::Apply { command, len: len + COMMAND_OVERHEAD };
         self.push(CallOwner::Maintenance, call);
+    }
+
+    /// Starts a call whose reply is ignored.
+    pub(super) fn start_detached(&mut self, call: StoreCall) {
+        self.push(CallOwner::None, call);
     }
 
     fn push(&mut self, owner: CallOwner, call: StoreCall) {

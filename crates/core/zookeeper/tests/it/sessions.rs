@@ -6,7 +6,7 @@ use synod_base::Revision;
 use synod_keyspace::Command;
 use synod_znode::ErrorCode;
 use synod_zookeeper::wire::{ConnectRequest, EventType, ReadKind, Request, Response};
-use synod_zookeeper::{ClientFault, ConnectionStatus, StoreReply};
+use synod_zookeeper::{ClientFault, ConnectionStatus, StoreCall, StoreReply};
 
 use crate::ensemble::*;
 
@@ -78,6 +78,17 @@ fn handshake_waits_for_a_lagging_mirror() {
 }
 
 #[test]
+fn attempt_to_resume_renews_the_lease() {
+    let mut zk = Ensemble::new();
+    let request = zk.connect(0).resume();
+    let renewal = StoreCall::RenewLease(request.session);
+    for (password, renews) in [(request.password.clone(), true), (vec![0; 16], false)] {
+        zk.start_handshake(0, &ConnectRequest { password, ..request.clone() });
+        assert_eq!(zk.servers[0].take_calls().iter().any(|(_, call)| *call == renewal), renews);
+    }
+}
+
+#[test]
 fn refuses_a_client_from_the_future() {
     let mut zk = Ensemble::new();
     let request = ConnectRequest { last_zxid: Revision::new(1000), ..ConnectRequest::default() };
@@ -146,18 +157,24 @@ fn close_deletes_ephemerals_and_responds() {
 }
 
 #[test]
-fn member_without_quorum_stops_responding() {
+fn member_that_cannot_renew_a_lease_sends_nothing() {
     let mut zk = Ensemble::new();
     let mut client = zk.connect(0);
+    zk.call(&mut client, watch(ReadKind::Exists, "/a"));
     let mut responses = Vec::new();
     for _ in 0..3 {
-        zk.now = zk.now + Duration::from_secs(5);
+        zk.now = zk.now + Duration::from_secs(3);
         zk.send(&mut client, [Request::Ping]);
         responses.push(zk.receive(&mut client).len());
     }
     assert_eq!(responses, [1, 1, 0]);
+    let mut other = zk.connect(1);
+    zk.call(&mut other, create("/a"));
+    zk.feed(0);
+    assert_eq!(zk.receive(&mut client), []);
     zk.settle(0);
-    assert_eq!(zk.receive(&mut client).len(), 1);
+    let expected = [event(EventType::Created, "/a"), Packet::Response(Response::Done)];
+    assert_eq!(zk.receive(&mut client), expected);
 }
 
 #[test]

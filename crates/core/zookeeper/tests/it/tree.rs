@@ -133,6 +133,36 @@ fn used_containers_and_idle_ttl_nodes_expire() {
 }
 
 #[test]
+fn ttl_ignores_clock_jumps_and_survives_a_reload() {
+    const DAY_MS: u64 = 86_400_000;
+    let mut zk = Ensemble::new();
+    let mut client = zk.connect(0);
+    zk.call(&mut client, write(create_op("/t", NodeKind::Ttl(15_000), false)));
+    zk.servers[0].on_tick(zk.now, DAY_MS);
+    zk.settle(0);
+    assert!(zk.stat(&mut client, "/t").is_some());
+
+    zk.tick(Duration::from_secs(10));
+    zk.reload(0);
+    zk.tick(Duration::from_secs(10));
+    let mut client = zk.connect(0);
+    assert_eq!(zk.stat(&mut client, "/t"), None);
+}
+
+#[test]
+fn write_overtakes_a_pending_expiry() {
+    let mut zk = Ensemble::new();
+    let mut client = zk.connect(1);
+    zk.call(&mut client, write(create_op("/t", NodeKind::Ttl(1), false)));
+    zk.feed(0);
+    zk.servers[0].on_tick(zk.now + Duration::from_secs(1), 0);
+    zk.call(&mut client, set("/t", ""));
+    assert!(zk.run_calls(0));
+    zk.feed(1);
+    assert!(zk.stat(&mut client, "/t").is_some());
+}
+
+#[test]
 fn full_tree_still_admits_sessions_and_deletions() {
     let mut zk = Ensemble::new();
     let mut client = zk.connect(0);
