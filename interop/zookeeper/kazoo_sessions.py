@@ -6,7 +6,7 @@ from typing import Any
 from unittest import TestCase
 
 from clients import Program, kazoo_client
-from harness import ensemble, wait_for
+from harness import ensemble, four_letter_word, wait_for
 
 SESSION_TIMEOUT = 8
 
@@ -77,6 +77,15 @@ class Sessions(TestCase):
         self.assertGreaterEqual(time.monotonic() - start, SESSION_TIMEOUT)
         self.assertEqual([client.client_id for client in clients], sessions)
         self.assertNotEqual(self.connect(self.followers[0], client_id=expired).client_id, expired)
+
+    def test_leader_counts_its_followers(self) -> None:
+        def followers() -> list[str]:
+            lines = four_letter_word(self.servers.addresses[self.leader], "mntr").splitlines()
+            return [line for line in lines if line.startswith("zk_synced_followers\t")]
+
+        wait_for(followers, ["zk_synced_followers\t2"])
+        self.servers.kill(self.followers[0])
+        wait_for(followers, ["zk_synced_followers\t1"])
 
     def test_only_the_right_password_resumes_a_session(self) -> None:
         session, password = self.abandon(self.followers[0], "/owned")

@@ -18,6 +18,8 @@ struct ServingMember {
     id: MemberId,
     /// `standalone`, `leader`, `follower` or `observer`.
     mode: &'static str,
+    /// Known only on a leader that runs in this process.
+    connected_followers: Option<usize>,
 }
 
 pub(crate) async fn respond(word: &str, server: &SharedServer, cluster: &dyn Cluster) -> String {
@@ -29,7 +31,7 @@ pub(crate) async fn respond(word: &str, server: &SharedServer, cluster: &dyn Clu
         ("conf" | "cons" | "mntr" | "srvr" | "stat" | "wchs", None) => NOT_SERVING.to_owned(),
         ("conf", Some(member)) => configuration(member.id),
         ("cons", _) => connections(&stats(), true),
-        ("mntr", Some(member)) => monitoring(&stats(), member.mode, server.uptime().as_millis()),
+        ("mntr", Some(member)) => monitoring(&stats(), &member, server.uptime().as_millis()),
         ("srvr", Some(member)) => summary(&stats(), member.mode, ""),
         ("stat", Some(member)) => {
             let stats = stats();
@@ -55,7 +57,11 @@ async fn serving_member(cluster: &dyn Cluster) -> Option<ServingMember> {
         false if status.is_learner => "observer",
         false => "follower",
     };
-    Some(ServingMember { id: status.id, mode })
+    let is_voter = |id| members.iter().any(|member| member.id == id && !member.is_learner);
+    let connected_followers = cluster.metrics().filter(|_| mode == "leader").map(|metrics| {
+        metrics.peers.iter().filter(|peer| peer.is_connected && is_voter(peer.member)).count()
+    });
+    Some(ServingMember { id: status.id, mode, connected_followers })
 }
 
 fn configuration(id: MemberId) -> String {
@@ -89,18 +95,22 @@ fn connections(stats: &ServerStats, has_sessions: bool) -> String {
         let session = session.filter(|_| has_sessions).map_or_else(String::new, |(id, timeout)| {
             let (min, average, max) = latency_ms(traffic);
             let (id, timeout) = (id.get(), timeout.as_millis());
-            format!(",sid={id:#x},to={timeout},minlat={min},avglat={average:.0},maxlat={max}")
+            // Parsers need the fields about the last request, which Synod does not track.
+            format!(
+                ",sid={id:#x},lop=NA,est=0,to={timeout},lcxid=0x0,lzxid=0x0,lresp=0,llat=0,\
+                 minlat={min},avglat={average:.0},maxlat={max}"
+            )
         });
         format!(" /{address}[1](queued={outstanding},recved={received},sent={sent}{session})\n")
     };
     stats.connections.iter().map(line).chain(["\n".to_owned()]).collect()
 }
 
-fn monitoring(stats: &ServerStats, mode: &str, uptime_ms: u128) -> String {
+fn monitoring(stats: &ServerStats, member: &ServingMember, uptime_ms: u128) -> String {
     let (min, average, max) = latency_ms(&stats.traffic);
     let rows: [(&str, &dyn std::fmt::Display); 15] = [
         ("version", &VERSION),
-        ("server_state", &mode),
+        ("server_state", &member.mode),
         ("avg_latency", &format!("{average:.4}")),
         ("max_latency", &max),
         ("min_latency", &min),
@@ -115,7 +125,8 @@ fn monitoring(stats: &ServerStats, mode: &str, uptime_ms: u128) -> String {
         ("global_sessions", &stats.sessions),
         ("uptime", &uptime_ms),
     ];
-    rows.iter().map(|(name, value)| format!("zk_{name}\t{value}\n")).collect()
+    let followers = member.connected_followers.map(|it| format!("zk_synced_followers\t{it}\n"));
+    rows.iter().map(|(name, value)| format!("zk_{name}\t{value}\n")).chain(followers).collect()
 }
 
 fn latency_ms(traffic: &TrafficStats) -> (u128, f64, u128) {

@@ -119,7 +119,8 @@ pub(super) fn read_request(kind: ReadKind, path: &str) -> Request {
 
 /// The remedy for a node that the source does not reveal.
 pub(super) const SUPER_USER_HINT: &str = "pass the user and password of the source's super digest \
-     with --source-user and --source-password-file";
+     with --source-user and --source-password-file, and check them: ZooKeeper accepts a wrong \
+     password, and then grants nothing";
 
 /// Describes a response that lacks the requested data.
 pub(super) fn read_failure(path: &str, response: Option<&Response>) -> Failure {
@@ -175,7 +176,10 @@ impl SourceDialer {
         request.encode(&mut packet);
         writer.write_all(&packet).await?;
         writer.flush().await?;
-        let response = read_packet(&mut reader).await?;
+        let response = read_packet(&mut reader).await.map_err(|error| match self.tls {
+            Some(_) => error,
+            None => io::Error::other(format!("{error} (for a TLS port, pass --source-cacert)")),
+        })?;
         let session = ConnectResponse::decode(&response).map_err(malformed)?.session;
         let mut connection = SourceConnection { reader, writer, session, zxid };
         if let Some(credentials) = &self.credentials {
