@@ -84,7 +84,7 @@ pub enum OracleCategory {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OracleVerdict {
     pub violation: Option<Violation>,
-    /// The number of keys checked for linearizability.
+    /// The number of keys checked for linearizability. A ZooKeeper tree counts as one.
     pub checked_partitions: u64,
     /// The number of keys for which the check was inconclusive.
     pub unknown_partitions: u64,
@@ -258,10 +258,13 @@ impl Oracles {
         }
         let (cx, oracle_set) = self.context_and_oracles();
         let violation = oracle_set.finish(&cx, end).err();
+        let LinearizabilityOracle { checked_keys, inconclusive_keys, .. } =
+            self.oracle_set.linearizability;
+        let is_tree_undecided = self.zookeeper.as_ref().is_some_and(ZooKeeperOracles::is_undecided);
         OracleVerdict {
             violation,
-            checked_partitions: self.oracle_set.linearizability.checked_keys,
-            unknown_partitions: self.oracle_set.linearizability.inconclusive_keys,
+            checked_partitions: checked_keys + u64::from(self.zookeeper.is_some()),
+            unknown_partitions: inconclusive_keys + u64::from(is_tree_undecided),
         }
     }
 

@@ -61,6 +61,11 @@ impl ZooKeeperOracles {
         Self { history: TreeHistory::new(), sessions, clients: BTreeMap::new() }
     }
 
+    /// Returns whether the checks ended early, because a revision was compacted before it was seen.
+    pub(crate) fn is_undecided(&self) -> bool {
+        self.history.has_gap()
+    }
+
     pub(crate) fn observe(&mut self, now: Time, seen: &Observation<'_>) -> Result<(), Violation> {
         match *seen {
             _ if self.history.has_gap() => Ok(()),

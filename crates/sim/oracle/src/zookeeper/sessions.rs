@@ -1,7 +1,7 @@
 //! Checks that a session outlives its client's trust, and that the lock has one trusting holder.
 //!
-//! A client trusts its connection for two thirds of its timeout after each response. That time
-//! counts from when the member sent the response, because no server can bound the network's delay.
+//! A client trusts its connection for two thirds of its timeout after each response. The session
+//! must last five sixths from when the member sent it, which leaves a sixth for the network's delay.
 //! If no member or link fails, a session also lasts its whole timeout after each request.
 
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl SessionTracker {
     ) -> Result<(), Violation> {
         let session = self.sessions.entry(id).or_default();
         (session.client, session.timeout) = (client, timeout);
-        session.promise(sent_at, timeout * 2 / 3, self.drift_ppm)
+        session.promise(sent_at, timeout * 5 / 6, self.drift_ppm)
     }
 
     pub(super) fn on_response(
@@ -72,7 +72,7 @@ impl SessionTracker {
         if self.are_renewals_reliable {
             session.promise(requested_at, session.timeout, self.drift_ppm)?;
         }
-        session.promise(responded_at, session.timeout * 2 / 3, self.drift_ppm)
+        session.promise(responded_at, session.timeout * 5 / 6, self.drift_ppm)
     }
 
     pub(super) fn on_closing(&mut self, id: SessionId) {

@@ -25,6 +25,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The time that a renewal may take to find the leader.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(7);
 const WATCH_CREDIT: u32 = 8;
+/// The probability that the watch fails instead of delivering a batch.
+const WATCH_FAILURE_PPM: u32 = 3_000;
 /// Each start of a member picks one as the mean delay of the store's responses.
 const RESPONSE_DELAYS_US: [u64; 4] = [0, 100, 2_000, 20_000];
 
@@ -40,6 +42,8 @@ pub(super) struct FrontDriver {
     timers: BTreeMap<(Time, u64), DriverEvent>,
     /// Unique across restarts, because a peer's reply may arrive late.
     last_id: u64,
+    /// The call of the watch that feeds the mirror.
+    watch: Option<u64>,
     /// The delivery time of the newest batch. Batches stay in order.
     last_batch_at: Time,
     delay_mean_us: u64,
@@ -80,6 +84,7 @@ impl FrontDriver {
             commands: Vec::new(),
             timers: BTreeMap::new(),
             last_id: setup.start_count << 32,
+            watch: None,
             last_batch_at: now,
             delay_mean_us: RESPONSE_DELAYS_US[crate::storage_faults::random_index(&mut rng, 4)],
             rng,
@@ -167,14 +172,24 @@ impl FrontDriver {
     fn on_response(&mut self, now: Time, SimResponse { request_id: call, body }: SimResponse) {
         match body {
             SimResponseBody::Batch { batch_index, events, revision } => {
-                self.server.on_events(now, &events, revision);
+                if self.watch == Some(call) && self.rng.chance(WATCH_FAILURE_PPM) {
+                    self.restart_watch(now + RETRY_INTERVAL);
+                }
+                if self.watch == Some(call) {
+                    self.server.on_events(now, &events, revision);
+                }
                 let consumed = batch_index + 1;
                 self.send(call, SimRequestBody::Credit { consumed, is_ping: false });
             }
-            SimResponseBody::Ended { .. } => self.schedule(now, DriverEvent::List),
+            SimResponseBody::Ended { .. } if self.watch == Some(call) => self.restart_watch(now),
             SimResponseBody::Result(result) => self.on_result(now, call, *result),
-            SimResponseBody::Alive { .. } | SimResponseBody::WatchNotFound => {}
+            _ => {}
         }
+    }
+
+    fn restart_watch(&mut self, at: Time) {
+        self.watch = None;
+        self.schedule(at, DriverEvent::List);
     }
 
     fn on_result(&mut self, now: Time, call: u64, result: Result<MachineResponse, Error>) {
@@ -202,9 +217,10 @@ impl FrontDriver {
                 self.server.on_snapshot(listing.kvs, listing.revision);
                 let watch = SimRequestBody::Watch { from, credit: WATCH_CREDIT, span: None };
                 self.start(PendingCall::Watch, watch);
+                self.watch = Some(self.last_id);
             }
             (Some(PendingCall::Listing | PendingCall::Watch), Err(_)) => {
-                self.schedule(now + RETRY_INTERVAL, DriverEvent::List);
+                self.restart_watch(now + RETRY_INTERVAL);
             }
             (Some(PendingCall::Single(token)), Ok(MachineResponse::Range(found))) => {
                 self.server.on_reply(now, token, StoreReply::Revision(found.revision));
