@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::{RangeWatcher, StoreBackoff};
+use synod_controller::RangeWatcher;
 use synod_serve::{ConnectionIo, Front, FrontConnection, LogThrottle};
 use synod_store::{Cluster, Error, KeyRange, KeyspaceId, Store};
 use synod_task::{BoxFuture, TaskKind, Tasks};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::options::digest;
 use crate::shared_server::SharedServer;
 use crate::store_driver::{StoreDriver, feed};
-use crate::{DEFAULT_QUOTA_BYTES, KEYSPACE, ZooKeeperOptions, connection, four_letter_words};
+use crate::{ZooKeeperOptions, connection, four_letter_words, keyspace};
 
 /// Limits the wait for a connection's first bytes, and the whole of a four-letter word.
 const WORD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +41,9 @@ impl ZooKeeperFront {
         tasks: &Tasks,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            let keyspace = create_keyspace(&*store).await?;
+            let keyspace = keyspace::create(&*store).await?;
+            let limit_history = keyspace::limit_history(Arc::clone(&store), keyspace);
+            tasks.spawn(TaskKind::transient("zookeeper-history"), limit_history);
             let ZooKeeperOptions { super_digest } = options;
             let server = Arc::new(SharedServer::new(ServerOptions { digest, super_digest }));
             let mut watcher = RangeWatcher::new(Arc::clone(&store), keyspace, [KeyRange::all()]);
@@ -96,17 +98,5 @@ impl Front for ZooKeeperFront {
                 () = front.tasks.cancelled() => {}
             }
         })
-    }
-}
-
-async fn create_keyspace(store: &dyn Store) -> Result<KeyspaceId, Error> {
-    let mut backoff = StoreBackoff::default();
-    loop {
-        match store.create_keyspace(KEYSPACE, DEFAULT_QUOTA_BYTES).await {
-            Err(Error::Busy | Error::Unknown { .. } | Error::Unreachable { .. }) => {
-                backoff.wait().await;
-            }
-            result => return result,
-        }
     }
 }

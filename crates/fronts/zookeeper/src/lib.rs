@@ -7,6 +7,7 @@
 mod connection;
 mod four_letter_words;
 mod front;
+mod keyspace;
 mod options;
 mod shared_server;
 mod store_driver;

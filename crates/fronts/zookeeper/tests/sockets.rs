@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use synod_member::{FEATURE_LEVEL, Member, MemberAnnouncement, MemberOptions};
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
-use synod_store::Cluster;
+use synod_store::{Cluster, KeyspaceId, Store};
 use synod_task::Tasks;
 use synod_znode::{AclEntry, Identity, NodeKind, ZnodeOp};
 use synod_zookeeper::wire::{
@@ -17,7 +17,8 @@ use tokio::net::TcpStream;
 
 struct Server {
     address: SocketAddr,
-    _member: Member,
+    keyspace: KeyspaceId,
+    member: Member,
     _directory: tempfile::TempDir,
 }
 
@@ -32,11 +33,13 @@ impl Server {
         }
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
         let front = ZooKeeperFront::start(store, cluster, ZooKeeperOptions::default(), &tasks);
+        let front = front.await.unwrap();
+        let keyspace = front.keyspace();
         let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = listener.address().unwrap();
-        FrontServer::new("zookeeper", [listener], &ConnectionLimit::new(64), front.await.unwrap())
+        FrontServer::new("zookeeper", [listener], &ConnectionLimit::new(64), front)
             .start(&ConnectionMetrics::default(), &tasks);
-        Self { address, _member: member, _directory: directory }
+        Self { address, keyspace, member, _directory: directory }
     }
 
     async fn connect(&self) -> TcpStream {
@@ -114,6 +117,16 @@ async fn large_packets_pass_in_both_directions() {
     let is_whole =
         |it: &Response| matches!(it, Response::Data(Some(data), _) if data.len() == 1_000_000);
     assert!(responses[12..].iter().all(is_whole));
+}
+
+#[tokio::test]
+async fn large_writes_leave_little_history() {
+    let server = Server::start().await;
+    let data = Some(vec![7; 1_000_000].into());
+    let set = Request::Write(ZnodeOp::SetData { path: "/".into(), data, version: -1 }.into());
+    call(&mut server.connect().await, &vec![set; 30]).await;
+    let stats = server.member.store().stats(server.keyspace).await.unwrap();
+    assert!(stats.history_bytes <= 16 << 20, "{stats:?}");
 }
 
 #[tokio::test]
