@@ -3,19 +3,12 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use synod_base::{Bytes, LeaseId, Revision};
+use synod_base::{Bytes, Revision};
 
-use crate::{AclEntry, ErrorCode, Identity, NodeKind, Stat};
+use crate::{AclEntry, ErrorCode, Identity, NodeKind, PasswordHash, SessionId, Stat};
 
 /// The expected version that matches every version.
 pub const ANY_VERSION: i32 = -1;
-
-/// A session's id is that of its lease.
-pub type SessionId = LeaseId;
-
-/// The SHA-256 of a session's password.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PasswordHash(pub [u8; 32]);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TreeCommand {

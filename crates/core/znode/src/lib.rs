@@ -22,18 +22,19 @@ mod execute;
 pub mod keys;
 pub mod path;
 mod record;
+mod session;
 mod storage;
 mod znode;
 
 pub use acl::{AclEntry, Identity, Permissions, StoredAcl};
 pub use change::{ChangeKind, NodeChange};
 pub use command::{
-    ANY_VERSION, ImportedNode, OpResult, PasswordHash, SessionId, TreeCommand, TreeWrite,
-    WriteError, WriteResult, ZnodeOp,
+    ANY_VERSION, ImportedNode, OpResult, TreeCommand, TreeWrite, WriteError, WriteResult, ZnodeOp,
 };
 pub use error::ErrorCode;
 pub use execute::execute;
 pub use record::{ChildrenRecord, NodeKind, NodeRecord, SessionRecord};
+pub use session::{PasswordHash, SessionId};
 pub use storage::{KeyWrite, KeyWrites, SessionEntry, TreeKeys, TreeStorage};
 pub use znode::{Stat, Znode};
 

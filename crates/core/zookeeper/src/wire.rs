@@ -11,7 +11,7 @@ mod response;
 
 pub use connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN};
 pub(crate) use jute::JuteWriter;
-pub use jute::{MalformedError, PACKET_BYTES_MAX, PacketLengthError, split_packet};
+pub use jute::{MalformedError, PACKET_BYTES_MAX, PacketLengthError, SplitInput, split_packet};
 pub use request::{
     ReadKind, ReadOp, Request, RequestError, SetWatches, WatchKinds, WriteOp, opcode,
 };

@@ -21,6 +21,7 @@ mod convert;
 mod deadline;
 mod election;
 mod error;
+mod extra_metrics;
 mod front;
 mod gzip;
 mod health;
@@ -43,6 +44,6 @@ mod watch;
 mod watchers;
 
 pub use error::Error;
+pub use extra_metrics::ExtraMetrics;
 pub use front::EtcdFront;
-pub use metrics_page::ExtraMetrics;
 pub use options::EtcdFrontOptions;

@@ -1,8 +1,5 @@
 //! Renders `/metrics` for Prometheus, with etcd's metric names.
 
-use std::fmt;
-use std::sync::{Arc, OnceLock};
-
 use synod_serve::{Labels, MetricsPage};
 use synod_store::{DurationHistogram, MemberMetrics, PeerTraffic};
 use tonic::Code;
@@ -11,25 +8,6 @@ use crate::Error;
 use crate::call::CallContext;
 use crate::error::code_name;
 use crate::metrics::{CODE_COUNT, GrpcMetrics};
-
-type MetricsWriter = Box<dyn Fn(&mut MetricsPage) + Send + Sync>;
-
-/// The metrics of another front, which may start after this one. Clones share the writer.
-#[derive(Clone, Default)]
-pub struct ExtraMetrics(Arc<OnceLock<MetricsWriter>>);
-
-impl ExtraMetrics {
-    /// Sets the function that adds the metrics to the page. Only the first call has an effect.
-    pub fn set(&self, write: impl Fn(&mut MetricsPage) + Send + Sync + 'static) {
-        self.0.get_or_init(|| Box::new(write));
-    }
-}
-
-impl fmt::Debug for ExtraMetrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExtraMetrics").finish_non_exhaustive()
-    }
-}
 
 pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
     let status = ctx.cluster.status().await?;
@@ -100,9 +78,7 @@ pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
     let name = "etcd_network_client_grpc_sent_bytes_total";
     page.counter(name, "Bytes sent to gRPC clients.", sent.bytes());
     render_calls(&mut page, &ctx.metrics);
-    if let Some(write) = ctx.options.extra_metrics.0.get() {
-        write(&mut page);
-    }
+    ctx.options.extra_metrics.write(&mut page);
     page.connections(&ctx.options.connections.snapshot());
     Ok(page.into_text())
 }

@@ -71,7 +71,7 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
 pub fn check_zookeeper_support(data_dir: &DataDir) -> Result<()> {
     let options = DaemonOptions::from_env()?;
     if options.zookeeper.listen.as_ref().is_some_and(|listen| !listen.is_empty())
-        && let Some(reason) = unsupported_reason(data_dir, &options)?
+        && let Some(reason) = unsupported_reason(data_dir, options.kubernetes.is_some())?
     {
         return Err(Failure::new(FailureKind::Usage, reason).into());
     }

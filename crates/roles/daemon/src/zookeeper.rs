@@ -52,7 +52,7 @@ impl ZooKeeperListeners {
             return Ok(Self::default());
         };
         // The setting may be from before this machine joined a cluster, and apps must still run.
-        if let Some(reason) = unsupported_reason(data_dir, options)? {
+        if let Some(reason) = unsupported_reason(data_dir, options.kubernetes.is_some())? {
             tracing::error!("{reason}");
             return Ok(Self::default());
         }

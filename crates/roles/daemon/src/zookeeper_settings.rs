@@ -19,7 +19,6 @@ use synod_zookeeper_front::{ZooKeeperOptions, parse_super_digest};
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::listener_settings::{self, absolute, bind_failure, items, parse_address, usage};
-use crate::options::DaemonOptions;
 
 pub(crate) const LISTEN_ZOOKEEPER: &str = "SYNOD_LISTEN_ZOOKEEPER";
 const CERT_AND_KEY: &str = "SYNOD_ZOOKEEPER_CERT and SYNOD_ZOOKEEPER_KEY";
@@ -158,10 +157,10 @@ impl ZooKeeperListener {
 /// Returns why this daemon cannot serve ZooKeeper's protocol, if it cannot.
 pub(crate) fn unsupported_reason(
     data_dir: &DataDir,
-    options: &DaemonOptions,
+    is_on_kubernetes: bool,
 ) -> Result<Option<String>> {
     let node = NodeSettings::load(data_dir.path())?;
-    let (place, alternative) = if options.kubernetes.is_some() {
+    let (place, alternative) = if is_on_kubernetes {
         ("on Kubernetes", "")
     } else if node.as_ref().is_some_and(|node| node.role == NodeRole::Worker) {
         ("on a worker", ", and point its clients at the servers")

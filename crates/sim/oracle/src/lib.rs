@@ -60,3 +60,6 @@ mod zookeeper;
 
 pub use linearizability::{RegisterEffect, RegisterStep, check_linearizable};
 pub use oracles::{OracleCategory, OracleOptions, OracleVerdict, Oracles};
+
+/// The keyspace that clients use.
+const KEYSPACE: synod_base::KeyspaceId = synod_base::KeyspaceId::new(1);

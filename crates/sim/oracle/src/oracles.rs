@@ -1,6 +1,6 @@
 //! Combines all oracles into one observer.
 
-use synod_base::{ClusterId, KeyspaceId, MemberId, Time};
+use synod_base::{ClusterId, MemberId, Time};
 use synod_keyspace::{KeyRange, RangeRequest};
 use synod_record::{
     ConsensusProtocol, EndState, KeyRead, Observation, Observer, Script, Violation, decode_serial,
@@ -8,6 +8,7 @@ use synod_record::{
 };
 use synod_replica::Replica;
 
+use crate::KEYSPACE;
 use crate::acknowledged::AcknowledgedOracle;
 use crate::appends::AppendOracle;
 use crate::bounds::BoundsOracle;
@@ -43,9 +44,6 @@ use crate::succession::SuccessionOracle;
 use crate::truth::{GroundTruth, RevisionChange};
 use crate::watches::WatchOracle;
 use crate::zookeeper::ZooKeeperOracles;
-
-/// The keyspace that clients use.
-pub(crate) const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OracleOptions {

@@ -2,7 +2,6 @@
 
 pub(crate) mod consul;
 mod coordination;
-pub(crate) mod curator;
 pub(crate) mod etcd;
 pub(crate) mod leases;
 pub(crate) mod load;

@@ -18,6 +18,7 @@ mod client;
 mod cluster;
 mod committed_log;
 mod consensus;
+mod curator;
 mod disk;
 mod fault;
 mod history;
@@ -40,9 +41,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use clap::Parser;
 
-use crate::client::curator::CuratorProgram;
 use crate::cluster::ClusterEnv;
 use crate::consensus::ConsensusProtocol;
+use crate::curator::CuratorProgram;
 use crate::disk::SmallDisk;
 use crate::network::{MemberNetwork, RAFT_MEMBERS};
 use crate::options::TortureArgs;

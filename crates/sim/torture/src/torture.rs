@@ -10,12 +10,12 @@ use serde::Serialize;
 use synod_base::Xoshiro256;
 
 use crate::client::consul;
-use crate::client::curator::CuratorProgram;
 use crate::client::load::{LoadGenerator, RoundContext};
 use crate::client::native::PbftClients;
 use crate::cluster::{ClusterEnv, ProcessCluster};
 use crate::committed_log::CommittedLog;
 use crate::consensus::ConsensusProtocol;
+use crate::curator::CuratorProgram;
 use crate::history::{ClientHistory, KeyVersion, Micros, RunClock};
 use crate::nemesis::Nemesis;
 use crate::options::TortureArgs;

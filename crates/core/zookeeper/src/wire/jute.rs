@@ -17,14 +17,17 @@ pub struct PacketLengthError(pub i32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MalformedError;
 
-/// Returns the body of the first packet, and the bytes after it, once that packet is complete.
+/// A packet's body, and the bytes after the packet.
+pub type SplitInput<'a> = (&'a [u8], &'a [u8]);
+
+/// Splits off the first packet, once it is complete.
 ///
 /// # Errors
 /// Fails as soon as the length is known to be invalid.
 pub fn split_packet(
     input: &[u8],
     len_max: usize,
-) -> Result<Option<(&[u8], &[u8])>, PacketLengthError> {
+) -> Result<Option<SplitInput<'_>>, PacketLengthError> {
     let Some((length, rest)) = input.split_first_chunk() else { return Ok(None) };
     let length = i32::from_be_bytes(*length);
     let len = usize::try_from(length).ok().filter(|len| *len <= len_max);

@@ -13,7 +13,7 @@ use synod_zookeeper::wire::{ReadKind, ReadOp, Request, Response};
 use super::model::{TreeModel, without_times, write_ops};
 use super::sessions::SessionTracker;
 use super::{REQUEST_ORDER, SESSION_END, SentRequest, TREE, violation};
-use crate::oracles::KEYSPACE;
+use crate::KEYSPACE;
 
 #[derive(Debug)]
 pub(super) struct TreeHistory {

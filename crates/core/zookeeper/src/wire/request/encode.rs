@@ -28,16 +28,18 @@ impl Request {
             Self::GetEphemerals { prefix } => out.int(opcode::GET_EPHEMERALS).string(prefix),
             Self::Multi(ops) => {
                 out.int(opcode::MULTI);
-                ops.iter().for_each(|op| op.encode(out.multi_header(op.opcode, -1)));
-                out.multi_end()
+                ops.iter()
+                    .fold(out, |out, op| op.encode(out.multi_header(op.opcode, -1)))
+                    .multi_end()
             }
             Self::MultiRead(ops) => {
                 out.int(opcode::MULTI_READ);
-                ops.iter().for_each(|op| op.encode(out.multi_header(op.kind as i32, -1)));
-                out.multi_end()
+                ops.iter()
+                    .fold(out, |out, op| op.encode(out.multi_header(op.kind as i32, -1)))
+                    .multi_end()
             }
             Self::Ping => out.int(opcode::PING),
-            Self::Read(op) => return op.encode(out.int(op.kind as i32)),
+            Self::Read(op) => op.encode(out.int(op.kind as i32)),
             Self::Reconfig => {
                 out.int(opcode::RECONFIG).buffer(None).buffer(None).buffer(None).long(-1)
             }
@@ -45,10 +47,10 @@ impl Request {
                 out.int(opcode::REMOVE_WATCHES).string(path).int(kinds.watcher_type())
             }
             Self::Sasl => out.int(opcode::SASL).buffer(None),
-            Self::SetWatches(watches) => return watches.encode(out.int(opcode::SET_WATCHES2)),
+            Self::SetWatches(watches) => watches.encode(out.int(opcode::SET_WATCHES2)),
             Self::Sync { path } => out.int(opcode::SYNC).string(path),
             Self::WhoAmI => out.int(opcode::WHO_AM_I),
-            Self::Write(op) => return op.encode(out.int(op.opcode)),
+            Self::Write(op) => op.encode(out.int(op.opcode)),
         };
     }
 }
@@ -70,14 +72,14 @@ impl From<ZnodeOp> for WriteOp {
 }
 
 impl WriteOp {
-    fn encode(&self, out: &mut JuteWriter<'_>) {
+    fn encode<'a, 'b>(&self, out: &'a mut JuteWriter<'b>) -> &'a mut JuteWriter<'b> {
         match &self.op {
             ZnodeOp::Check { path, version } | ZnodeOp::Delete { path, version } => {
                 out.string(path).int(*version)
             }
             ZnodeOp::Create { path, data, acl, kind, is_sequential } => {
                 out.string(path).buffer(data.as_deref()).acl(acl).int(mode(*kind, *is_sequential));
-                let NodeKind::Ttl(ttl_ms) = kind else { return };
+                let NodeKind::Ttl(ttl_ms) = kind else { return out };
                 out.long(ttl_ms.cast_signed())
             }
             ZnodeOp::Invalid => out.string("").buffer(None).acl(&[]).int(-1),
@@ -85,7 +87,7 @@ impl WriteOp {
             ZnodeOp::SetData { path, data, version } => {
                 out.string(path).buffer(data.as_deref()).int(*version)
             }
-        };
+        }
     }
 }
 
@@ -102,17 +104,18 @@ fn mode(kind: NodeKind, is_sequential: bool) -> i32 {
 }
 
 impl ReadOp {
-    fn encode(&self, out: &mut JuteWriter<'_>) {
-        out.string(&self.path).bool(self.watch);
+    fn encode<'a, 'b>(&self, out: &'a mut JuteWriter<'b>) -> &'a mut JuteWriter<'b> {
+        out.string(&self.path).bool(self.watch)
     }
 }
 
 impl SetWatches {
-    fn encode(&self, out: &mut JuteWriter<'_>) {
+    fn encode<'a, 'b>(&self, out: &'a mut JuteWriter<'b>) -> &'a mut JuteWriter<'b> {
         out.zxid(self.relative_zxid);
         for paths in [&self.data, &self.exist, &self.children, &self.persistent, &self.recursive] {
             out.list(paths, JuteWriter::string);
         }
+        out
     }
 }
 
