@@ -100,7 +100,7 @@ impl CuratorWorkers {
             }
             ensure!(
                 Instant::now() < deadline,
-                "nobody held Curator's lock for {HOLD_TIMEOUT:?} on a healthy cluster; see curator.log"
+                "no worker held Curator's lock for {HOLD_TIMEOUT:?} on a healthy cluster; see curator.log"
             );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
