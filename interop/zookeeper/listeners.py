@@ -179,11 +179,12 @@ class Listeners(TestCase):
         self.assertIn("127.212.0.1:", four_letter_word(self.address, "cons"))
 
     def test_superuser_and_quota_are_remembered_in_a_private_file(self) -> None:
-        settings = {"ZOOKEEPER_SUPER_DIGEST": SUPER_DIGEST, "ZOOKEEPER_QUOTA": "256KiB"}
+        settings = {"ZOOKEEPER_SUPER_DIGEST": SUPER_DIGEST, "ZOOKEEPER_QUOTA": "256KiB", "ZOOKEEPER_MAX_CONNECTIONS": "7"}
         self.daemon.ok("daemon start", LISTEN_ZOOKEEPER=self.address, **settings)
         self.daemon.ok("daemon restart")
         self.assertEqual((self.daemon.data / "zookeeper.json").stat().st_mode & 0o777, 0o600)
         client = self.connect()
+        self.assertIn("maxClientCnxns=7\n", client.command(b"conf"))
         client.create("/private", b"data", acl=[security.make_digest_acl("alice", "password", all=True)])
         self.assertRaises(exceptions.NoAuthError, client.get, "/private")
         client.add_auth("digest", "super:secret")
@@ -231,6 +232,7 @@ class Listeners(TestCase):
             ("change SYNOD_LISTEN_ZOOKEEPER", {"LISTEN_ZOOKEEPER": f"{free},{free}"}),
             ("change SYNOD_LISTEN_CONSUL", {"LISTEN_ZOOKEEPER": free, "LISTEN_CONSUL": free}),
             ("write USER:DIGEST", {"ZOOKEEPER_SUPER_DIGEST": "super:secret"}),
+            ("write a number", {"ZOOKEEPER_MAX_CONNECTIONS": "many"}),
             ("write a size", {"ZOOKEEPER_QUOTA": "much"}),
             ("absolute path", {"ZOOKEEPER_CERT": "server.pem"}),
             ("both or neither", {"ZOOKEEPER_KEY": os.path.abspath("server.key")}),

@@ -1,7 +1,8 @@
 //! Moves the bytes of one connection between its socket and the server.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use synod_serve::ConnectionIo;
 use synod_znode::Identity;
@@ -21,9 +22,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves a client whose first bytes were `first`.
 pub(crate) async fn serve(server: &SharedServer, io: ConnectionIo, first: &[u8]) -> io::Result<()> {
-    let client = client_info(&io)?;
-    let address = client.address.clone();
-    let connection = server.accept(client);
+    let (address, subject) = peer(&io)?;
+    let Some(_permit) = server.address_limit.acquire(address.ip()) else {
+        let fault = "its address has too many connections; close some, or raise \
+                     --zookeeper-max-connections";
+        server.warn(&address.to_string(), &fault);
+        return Ok(());
+    };
+    let connection = server.accept(client_info(address, subject)?);
     let (mut reader, writer) = tokio::io::split(io);
     let (mut input, mut output) = (vec![0; READ_BYTES], Output::new(writer));
     let mut status = exchange(&connection, first, &mut output);
@@ -40,10 +46,8 @@ pub(crate) async fn serve(server: &SharedServer, io: ConnectionIo, first: &[u8])
         };
         status = exchange(&connection, &input[..len], &mut output);
     }
-    if let Some(fault) = server.with(|server, _| server.fault(connection.id))
-        && let Some(suppressed) = server.fault_warnings.allow(Instant::now())
-    {
-        tracing::warn!(address, %fault, suppressed, "disconnected a ZooKeeper client");
+    if let Some(fault) = server.with(|server, _| server.fault(connection.id)) {
+        server.warn(&address.to_string(), &fault);
     }
     let finish = async {
         while !output.is_idle() {
@@ -105,20 +109,27 @@ impl Output {
     }
 }
 
-fn client_info(io: &ConnectionIo) -> io::Result<ClientInfo> {
-    let (address, subject) = match io {
-        ConnectionIo::Tcp(socket) => (Some(socket.peer_addr()?), None),
+/// Returns the client's address, and the subject of its certificate.
+fn peer(io: &ConnectionIo) -> io::Result<(SocketAddr, Option<String>)> {
+    match io {
+        ConnectionIo::Tcp(socket) => Ok((socket.peer_addr()?, None)),
         ConnectionIo::Tls(stream) => {
             let (socket, session) = stream.get_ref();
             let certificate = session.peer_certificates().and_then(<[_]>::first);
-            (Some(socket.peer_addr()?), certificate.and_then(synod_crypto::subject_name))
+            Ok((socket.peer_addr()?, certificate.and_then(synod_crypto::subject_name)))
         }
-        ConnectionIo::Pipe(_) | ConnectionIo::Unix(_) => (None, None),
-    };
-    let ip = address.map(|address| Identity::new("ip", address.ip().to_canonical().to_string()));
+        ConnectionIo::Pipe(_) | ConnectionIo::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
+    }
+}
+
+fn client_info(address: SocketAddr, subject: Option<String>) -> io::Result<ClientInfo> {
+    let ip = Identity::new("ip", address.ip().to_canonical().to_string());
     Ok(ClientInfo {
-        address: address.map(|address| address.to_string()).unwrap_or_default(),
-        identities: ip.into_iter().chain(subject.map(|name| Identity::new("x509", name))).collect(),
+        address: address.to_string(),
+        identities: [ip]
+            .into_iter()
+            .chain(subject.map(|name| Identity::new("x509", name)))
+            .collect(),
         password: synod_crypto::random().map_err(io::Error::other)?,
     })
 }

@@ -29,7 +29,7 @@ pub(crate) async fn respond(word: &str, server: &SharedServer, cluster: &dyn Clu
         ("envi", _) => format!("Environment:\nzookeeper.version={VERSION}\n"),
         ("isro", member) => if member.is_some() { "rw" } else { "null" }.to_owned(),
         ("conf" | "cons" | "mntr" | "srvr" | "stat" | "wchs", None) => NOT_SERVING.to_owned(),
-        ("conf", Some(member)) => configuration(member.id),
+        ("conf", Some(member)) => configuration(member.id, server.address_limit.max),
         ("cons", _) => connections(&stats(), true),
         ("mntr", Some(member)) => monitoring(&stats(), &member, server.uptime().as_millis()),
         ("srvr", Some(member)) => summary(&stats(), member.mode, ""),
@@ -64,11 +64,11 @@ async fn serving_member(cluster: &dyn Cluster) -> Option<ServingMember> {
     Some(ServingMember { id: status.id, mode, connected_followers })
 }
 
-fn configuration(id: MemberId) -> String {
+fn configuration(id: MemberId, max_connections: u32) -> String {
     let (min, max) = (SESSION_TIMEOUTS_MS.start(), SESSION_TIMEOUTS_MS.end());
     format!(
-        "tickTime={}\nmaxClientCnxns=0\nminSessionTimeout={min}\nmaxSessionTimeout={max}\n\
-         serverId={}\n",
+        "tickTime={}\nmaxClientCnxns={max_connections}\nminSessionTimeout={min}\n\
+         maxSessionTimeout={max}\nserverId={}\n",
         min / 2,
         id.get() >> 1,
     )

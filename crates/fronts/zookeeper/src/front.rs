@@ -44,8 +44,11 @@ impl ZooKeeperFront {
             let keyspace = keyspace::create(&*store).await?;
             let limit_history = keyspace::limit_history(Arc::clone(&store), keyspace);
             tasks.spawn(TaskKind::transient("zookeeper-history"), limit_history);
-            let ZooKeeperOptions { super_digest } = options;
-            let server = Arc::new(SharedServer::new(ServerOptions { digest, super_digest }));
+            let ZooKeeperOptions { super_digest, max_connections } = options;
+            let server = Arc::new(SharedServer::new(
+                ServerOptions { digest, super_digest },
+                max_connections,
+            ));
             let mut watcher = RangeWatcher::new(Arc::clone(&store), keyspace, [KeyRange::all()]);
             let snapshot = watcher.next().await;
             server.with(|server, now| feed(server, now, snapshot));

@@ -4,6 +4,7 @@
 //! per connection, and one task for all calls to the store and for the watch that feeds the mirror.
 //! They share the server behind one lock.
 
+mod address_limit;
 mod connection;
 mod four_letter_words;
 mod front;
@@ -13,6 +14,8 @@ mod shared_server;
 mod store_driver;
 
 pub use front::ZooKeeperFront;
-pub use options::{DEFAULT_QUOTA_BYTES, ZooKeeperOptions, parse_super_digest};
+pub use options::{
+    DEFAULT_MAX_CONNECTIONS, DEFAULT_QUOTA_BYTES, ZooKeeperOptions, parse_super_digest,
+};
 pub use synod_znode::KEYSPACE;
 pub use synod_zookeeper::ServerStats;

@@ -6,12 +6,23 @@ use base64::engine::general_purpose::STANDARD;
 /// The quota of a new tree, which holds about six million nodes of 100 bytes.
 pub const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
+/// ZooKeeper's default `maxClientCnxns`.
+pub const DEFAULT_MAX_CONNECTIONS: u32 = 60;
+
 const SHA1_LEN: usize = 20;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZooKeeperOptions {
     /// The `digest` identity that bypasses ACLs, from [`parse_super_digest`].
     pub super_digest: Option<String>,
+    /// The limit on the connections of one client address; zero for none.
+    pub max_connections: u32,
+}
+
+impl Default for ZooKeeperOptions {
+    fn default() -> Self {
+        Self { super_digest: None, max_connections: DEFAULT_MAX_CONNECTIONS }
+    }
 }
 
 /// Validates a value in the form of ZooKeeper's `superDigest` property.

@@ -1,6 +1,7 @@
 //! The server behind its lock, and the wake-ups of the tasks around it.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +12,15 @@ use synod_zookeeper::{ClientInfo, ConnectionId, ServerOptions, ZooKeeperServer};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::address_limit::AddressLimit;
+
 #[derive(Debug)]
 pub(crate) struct SharedServer {
     state: Mutex<ServerState>,
     /// Wakes the store's task.
     pub(crate) has_calls: Notify,
-    pub(crate) fault_warnings: LogThrottle,
+    fault_warnings: LogThrottle,
+    pub(crate) address_limit: AddressLimit,
     started: Instant,
 }
 
@@ -27,13 +31,14 @@ struct ServerState {
 }
 
 impl SharedServer {
-    pub(crate) fn new(options: ServerOptions) -> Self {
+    pub(crate) fn new(options: ServerOptions, max_connections: u32) -> Self {
         let state =
             ServerState { server: ZooKeeperServer::new(options), connections: HashMap::new() };
         Self {
             state: Mutex::new(state),
             has_calls: Notify::new(),
             fault_warnings: LogThrottle::default(),
+            address_limit: AddressLimit::new(max_connections),
             started: Instant::now(),
         }
     }
@@ -60,6 +65,13 @@ impl SharedServer {
             self.has_calls.notify_one();
         }
         result
+    }
+
+    /// Logs why a client was disconnected, since the protocol cannot tell the client.
+    pub(crate) fn warn(&self, address: &str, fault: &dyn Display) {
+        if let Some(suppressed) = self.fault_warnings.allow(Instant::now().into_std()) {
+            tracing::warn!(address, %fault, suppressed, "disconnected a ZooKeeper client");
+        }
     }
 
     pub(crate) fn accept(&self, client: ClientInfo) -> ConnectionGuard<'_> {

@@ -130,6 +130,20 @@ async fn large_writes_leave_little_history() {
 }
 
 #[tokio::test]
+async fn address_at_its_limit_can_still_be_monitored() {
+    let server = Server::start().await;
+    let mut sockets = Vec::new();
+    for _ in 0..60 {
+        sockets.push(server.connect().await);
+    }
+    let (mut refused, mut bytes) = (TcpStream::connect(server.address).await.unwrap(), Vec::new());
+    ConnectRequest::default().encode(&mut bytes);
+    refused.write_all(&bytes).await.unwrap();
+    assert!(refused.read_u8().await.is_err());
+    assert!(server.word("srvr").await.contains("\nConnections: 60\n"));
+}
+
+#[tokio::test]
 async fn close_responds_and_then_closes_the_socket() {
     let server = Server::start().await;
     let mut socket = server.connect().await;

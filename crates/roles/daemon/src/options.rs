@@ -78,6 +78,7 @@ impl DaemonOptions {
                 listen: env_var("SYNOD_LISTEN_ZOOKEEPER")?,
                 super_digest: env_var("SYNOD_ZOOKEEPER_SUPER_DIGEST")?,
                 quota: env_var("SYNOD_ZOOKEEPER_QUOTA")?,
+                max_connections: env_var("SYNOD_ZOOKEEPER_MAX_CONNECTIONS")?,
                 cert: env_var("SYNOD_ZOOKEEPER_CERT")?,
                 key: env_var("SYNOD_ZOOKEEPER_KEY")?,
                 client_ca: env_var("SYNOD_ZOOKEEPER_CLIENT_CA")?,

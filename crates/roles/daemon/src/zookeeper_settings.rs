@@ -15,7 +15,7 @@ use synod_nodes::NodeRole;
 use synod_operation::{Failure, FailureKind};
 use synod_peers::NodeSettings;
 use synod_server::budgets::parse_quota;
-use synod_zookeeper_front::{ZooKeeperOptions, parse_super_digest};
+use synod_zookeeper_front::{DEFAULT_MAX_CONNECTIONS, ZooKeeperOptions, parse_super_digest};
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::listener_settings::{self, absolute, bind_failure, items, parse_address, usage};
@@ -31,6 +31,7 @@ pub struct ZooKeeperListenerOptions {
     pub listen: Option<String>,
     pub super_digest: Option<String>,
     pub quota: Option<String>,
+    pub max_connections: Option<String>,
     pub cert: Option<String>,
     pub key: Option<String>,
     pub client_ca: Option<String>,
@@ -72,6 +73,7 @@ impl ZooKeeperListenerOptions {
             listen: choose(|it| &it.listen),
             super_digest: choose(|it| &it.super_digest),
             quota: choose(|it| &it.quota),
+            max_connections: choose(|it| &it.max_connections),
             cert: choose(|it| &it.cert),
             key: choose(|it| &it.key),
             client_ca: choose(|it| &it.client_ca),
@@ -89,9 +91,14 @@ impl ZooKeeperListenerOptions {
         let super_digest =
             super_digest.map_err(|form| usage("SYNOD_ZOOKEEPER_SUPER_DIGEST", form))?;
         let quota_bytes = self.quota.as_deref().map(parse_quota).transpose();
+        let max_connections =
+            self.max_connections.as_deref().map_or(Ok(DEFAULT_MAX_CONNECTIONS), str::parse);
+        let max_connections = max_connections.map_err(|_| {
+            usage("SYNOD_ZOOKEEPER_MAX_CONNECTIONS", "write a number, or 0 for no limit")
+        })?;
         Ok(Some(ZooKeeperSettings {
             listeners: listeners.collect::<Result<_, _>>()?,
-            options: ZooKeeperOptions { super_digest },
+            options: ZooKeeperOptions { super_digest, max_connections },
             quota_bytes: quota_bytes.map_err(|form| usage("SYNOD_ZOOKEEPER_QUOTA", form))?,
         }))
     }

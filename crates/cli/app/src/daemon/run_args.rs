@@ -128,6 +128,11 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "SIZE", env = "SYNOD_ZOOKEEPER_QUOTA")]
     zookeeper_quota: Option<String>,
 
+    /// Limit the ZooKeeper connections of one client address; 0 for no limit [default: the previous
+    /// daemon's limit, else 60]
+    #[arg(long, value_name = "COUNT", env = "SYNOD_ZOOKEEPER_MAX_CONNECTIONS")]
+    zookeeper_max_connections: Option<String>,
+
     /// Serve ZooKeeper's protocol with this PEM certificate, except at tcp:// addresses [default: the
     /// previous daemon's file]
     #[arg(long, value_name = "FILE", env = "SYNOD_ZOOKEEPER_CERT")]
@@ -184,6 +189,7 @@ impl From<RunArgs> for DaemonOptions {
                 listen: args.listen_zookeeper,
                 super_digest: args.zookeeper_super_digest,
                 quota: args.zookeeper_quota,
+                max_connections: args.zookeeper_max_connections,
                 cert: args.zookeeper_cert,
                 key: args.zookeeper_key,
                 client_ca: args.zookeeper_client_ca,

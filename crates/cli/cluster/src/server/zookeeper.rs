@@ -4,7 +4,7 @@ use clap::Args;
 use synod_operation::Failure;
 use synod_server::budgets::parse_quota;
 use synod_server::config::{ListenAddress, ZooKeeperConfig, usage_error};
-use synod_zookeeper_front::{ZooKeeperOptions, parse_super_digest};
+use synod_zookeeper_front::{DEFAULT_MAX_CONNECTIONS, ZooKeeperOptions, parse_super_digest};
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ZooKeeperArgs {
@@ -22,6 +22,10 @@ pub(super) struct ZooKeeperArgs {
     /// Limit the size of ZooKeeper's tree, or `none` [default: the previous limit, else 2GiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_quota, requires = "listen_zookeeper")]
     zookeeper_quota: Option<u64>,
+
+    /// Limit the ZooKeeper connections of one client address; 0 for no limit [default: 60]
+    #[arg(long, value_name = "COUNT", requires = "listen_zookeeper")]
+    zookeeper_max_connections: Option<u32>,
 }
 
 impl ZooKeeperArgs {
@@ -45,7 +49,10 @@ impl ZooKeeperArgs {
             .map_err(|form| usage_error(format!("--zookeeper-super-digest: {form}")))?;
         Ok(Some(ZooKeeperConfig {
             listen: self.listen_zookeeper.iter().map(parse).collect::<Result<_, _>>()?,
-            options: ZooKeeperOptions { super_digest },
+            options: ZooKeeperOptions {
+                super_digest,
+                max_connections: self.zookeeper_max_connections.unwrap_or(DEFAULT_MAX_CONNECTIONS),
+            },
             quota_bytes: self.zookeeper_quota,
         }))
     }
